@@ -15,8 +15,8 @@ use roadstead_loadtest::driver::scenario::Load;
 use roadstead_loadtest::driver::units::Span;
 use roadstead_loadtest::driver::{Job, Work};
 use roadstead_loadtest::puller::{Access, ClientKind, Tally};
-use roadstead_loadtest::registry::{Config, Recipe, Upstream};
 use roadstead_node::testing::fill;
+use roadstead_synthetic::registry::{Config, Recipe, Upstream};
 use roadstead_testkit::{Process, Roadstead, command};
 use tokio_util::sync::CancellationToken;
 

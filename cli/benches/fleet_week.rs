@@ -38,10 +38,7 @@ const QUESTIONS: &[(&str, &str)] = &[
     ("traffic by day", "/api/v1/traffic?from={from}&step=day"),
     ("traffic of one registry by hour", "/api/v1/traffic?from={from}&step=hour&registry_id={registry}"),
     ("traffic by day and team, 30 days", "/api/v1/traffic?step=day&group_by=group"),
-    (
-        "faults by half hour and upstream",
-        "/api/v1/traffic?from={from}&step=half_hour&group_by=upstream&only_faults=true",
-    ),
+    ("faults by half hour and upstream", "/api/v1/traffic?from={from}&step=half_hour&group_by=upstream"),
     ("who used a pull limit", "/api/v1/traffic/pull_limit?upstream_id={upstream}"),
     ("pulls refused by each rule", "/api/v1/traffic/refusals?from={from}"),
     ("who pulls an image", "/api/v1/usage?from={from}&image=library/image-0:1.0&group_by=principal"),

@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
-use roadstead_base::metadata::GrpcMeta;
 use roadstead_loadtest::driver::process::{current_resident, peak_resident, reset_peak};
 use roadstead_loadtest::puller::Latencies;
+use roadstead_metadata::GrpcMeta;
 use roadstead_node::testing::fill::{self, ENTRIES_PER_IMAGE};
 use roadstead_node::{Components, Config, Node, grpc};
 use roadstead_proto::cache::entry::{EntryRef, Touch};

@@ -11,33 +11,6 @@ use crate::settings::{Overrides, PullOptions, without_empty_variables};
 use crate::startup::restore::Wanted;
 use crate::{cluster, gateway, healthcheck, help, kubernetes, node, serve, tls};
 
-/// The requested command.
-#[derive(Debug)]
-pub(crate) enum Request {
-    /// Serves pulls, with everything in one process. It may start from a backup.
-    Serve(Overrides<PullOptions>, Option<Wanted>),
-    /// Serves pulls as one of several gateways.
-    Gateway(Overrides<gateway::GatewayOptions>),
-    /// Stores the metadata.
-    Node(Overrides<node::NodeOptions>),
-    /// Administers a cluster.
-    Cluster(Box<cluster::Flags>),
-    /// Creates certificates.
-    Tls(tls::Flags),
-    /// Runs for the Helm chart or the kubelet.
-    Kubernetes(Box<kubernetes::Command>),
-    /// Checks whether the process of this container is ready.
-    Healthcheck,
-    /// Calls the management API of a server.
-    Client(Box<roadstead_client::Command>),
-    /// Answers docker as its credential helper.
-    CredentialHelper(credential_helper::Action),
-    /// Installs the Terraform provider, or is that provider.
-    TerraformProvider(roadstead_terraform::Command),
-    /// Prints a shell completion script.
-    Completion(Shell),
-}
-
 const AFTER_HELP: &str = "\
 Without a command, `roadstead [OPTIONS]` runs `roadstead serve [OPTIONS]`. By default, it listens on 127.0.0.1:8080, stores its
 data in ./roadstead-data and pulls from Docker Hub and other public registries. `roadstead help COMMAND` explains a command.
@@ -59,7 +32,7 @@ struct CommandLine {
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+pub(crate) enum Command {
     /// Serve pulls, with gateway, metadata and blobs in one process
     #[command(long_about = serve::LONG_ABOUT, after_long_help = serve::AFTER_LONG_HELP)]
     Serve {
@@ -111,7 +84,7 @@ enum Command {
 ///
 /// # Errors
 /// Returns what to print instead of running: help, the version, or a usage error.
-pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Request, clap::Error> {
+pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, clap::Error> {
     let mut arguments: Vec<OsString> = arguments.into_iter().collect();
     let program = arguments.first().and_then(|program| Path::new(program).file_name()?.to_str()).unwrap_or_default();
     if program == credential_helper::PROGRAM {
@@ -124,22 +97,10 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Req
     let matches = without_empty_variables(help::grouped(CommandLine::command()))
         .try_get_matches_from(arguments)
         .map_err(in_plain_words)?;
-    Ok(match CommandLine::from_arg_matches(&matches)?.command {
-        Command::Serve { options, restore } => Request::Serve(options, restore),
-        Command::Gateway(flags) => Request::Gateway(flags),
-        Command::Node(flags) => Request::Node(flags),
-        Command::Cluster(flags) => Request::Cluster(flags),
-        Command::Tls(flags) => Request::Tls(flags),
-        Command::Client(command) => Request::Client(command),
-        Command::TerraformProvider(command) => Request::TerraformProvider(command),
-        Command::Kubernetes(command) => Request::Kubernetes(command),
-        Command::Healthcheck => Request::Healthcheck,
-        Command::CredentialHelper { action } => Request::CredentialHelper(action),
-        Command::Completion { shell } => Request::Completion(shell),
-    })
+    Ok(CommandLine::from_arg_matches(&matches)?.command)
 }
 
-/// Replaces the texts of the standard library and of clap for an invalid number.
+/// Rewrites the error messages of the standard library and of clap for an invalid number in plainer words.
 fn in_plain_words(error: clap::Error) -> clap::Error {
     let Some(cause) = std::error::Error::source(&error).map(ToString::to_string) else { return error };
     let plain = match cause.as_str() {
@@ -151,7 +112,8 @@ fn in_plain_words(error: clap::Error) -> clap::Error {
             "out of range".to_owned()
         }
         _ => match cause.split_once(" is not in ").and_then(|(_, range)| range.split_once("..")) {
-            // A longer bound is that of the type, and no help.
+            // An upper bound with more than four digits is only the maximum of the integer type, so the message leaves
+            // it out.
             Some((least, most)) if most.len() > "=1000".len() => format!("out of range; the least is {least}"),
             Some((least, most)) => format!("expected {least} to {}", most.trim_start_matches('=')),
             None => return error,
@@ -185,7 +147,7 @@ mod tests {
 
     fn serve_options(words: &[&str]) -> Result<PullOptions, clap::Error> {
         match parse(words.iter().map(OsString::from))? {
-            Request::Serve(options, _) => Ok(options.merge().unwrap()),
+            Command::Serve { options, .. } => Ok(options.merge().unwrap()),
             other => panic!("expected the command serve, not {other:?}"),
         }
     }

@@ -1,13 +1,13 @@
 //! `roadstead healthcheck`: the health check of a container.
 
 use std::ffi::OsString;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use reqwest::Client;
 use roadstead_cli_common::exit::sentence;
 
-use crate::startup::process::ProcessError;
+use crate::startup::banner::reachable;
 
 pub(crate) const LONG_ABOUT: &str = "\
 Check whether the server, gateway or node in this container is ready.
@@ -16,7 +16,8 @@ Requests /readyz at the address of --admin-listen. Without ROADSTEAD_ADMIN_LISTE
 127.0.0.1:8081 of a server or gateway, and 127.0.0.1:7001 of a node. Exits with 0 if the process is ready, and with 1
 otherwise.";
 
-/// Docker allows 30 seconds by default, and Kubernetes one.
+/// Timeout of one request. For comparison, the default timeout of a health check is 30 s in Docker and 1 s in
+/// Kubernetes.
 const TIMEOUT: Duration = Duration::from_secs(3);
 const DEFAULTS: [u16; 2] = [8081, 7001];
 
@@ -29,53 +30,47 @@ pub(crate) struct AddressError;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HealthError {
-    #[error(transparent)]
-    Process(#[from] ProcessError),
     #[error("nothing answers at {address}: {reason}")]
     NoAnswer { address: SocketAddr, reason: String },
-    /// The text of the response.
+    /// The server answered `/readyz` with an error status. The string is the body of the response.
     #[error("{0}")]
     NotReady(String),
 }
 
-/// Finds the addresses to try.
+/// Determines where to request `/readyz`: at `ROADSTEAD_ADMIN_LISTEN` if it is set, and otherwise at the default admin
+/// ports on localhost.
 pub(crate) fn plan(variable: impl Fn(&str) -> Option<OsString>) -> Result<Plan, AddressError> {
     let Some(text) = variable("ROADSTEAD_ADMIN_LISTEN").filter(|text| !text.is_empty()) else {
         return Ok(Plan(DEFAULTS.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port))).into()));
     };
     let listen: SocketAddr = text.to_str().and_then(|text| text.parse().ok()).ok_or(AddressError)?;
-    let ip = match listen.ip() {
-        IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
-        IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
-        ip => ip,
-    };
-    Ok(Plan(vec![SocketAddr::new(ip, listen.port())]))
+    Ok(Plan(vec![reachable(listen)]))
 }
 
-pub(crate) fn run(Plan(addresses): Plan) -> Result<(), HealthError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(ProcessError::from)?;
-    runtime.block_on(async {
-        let mut result = Ok(());
-        for address in addresses {
-            result = check(address).await;
-            if !matches!(result, Err(HealthError::NoAnswer { .. })) {
-                break;
-            }
+#[tokio::main(flavor = "current_thread")]
+pub(crate) async fn run(plan: Plan) -> Result<(), HealthError> {
+    let mut result = Ok(());
+    for address in plan.0 {
+        result = check(address).await;
+        if !matches!(result, Err(HealthError::NoAnswer { .. })) {
+            break;
         }
-        result
-    })
+    }
+    result
 }
 
 async fn check(address: SocketAddr) -> Result<(), HealthError> {
     let no_answer = |error: &reqwest::Error| HealthError::NoAnswer { address, reason: sentence(error) };
-    // An error means that a provider is already installed. It is the same one.
+    // The only possible error is that a crypto provider is already installed, and this program installs no other than
+    // ring.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    // The certificate is for the name that clients use. Nothing secret is sent.
+    // The certificate is not verified, because it is issued for the public name and not for this local address. The
+    // request contains no secret.
     let client = Client::builder().no_proxy().timeout(TIMEOUT).tls_danger_accept_invalid_certs(true);
     let client = client.build().map_err(|error| no_answer(&error))?;
     let mut response = client.get(format!("http://{address}/readyz")).send().await;
     if response.is_err() {
-        // The listener uses TLS, which is not visible from here.
+        // This command cannot tell whether the listener uses TLS, so it tries HTTPS after HTTP fails.
         response = client.get(format!("https://{address}/readyz")).send().await;
     }
     let response = response.map_err(|error| no_answer(&error))?;

@@ -1,4 +1,5 @@
-//! The list of commands in `roadstead --help`, which clap cannot divide into groups.
+//! Generates the list of commands in `roadstead --help`. clap cannot group subcommands under headings, so it is done
+//! here.
 
 use std::fmt::Write as _;
 

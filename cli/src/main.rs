@@ -1,7 +1,8 @@
 //! `roadstead`: a pull-through cache for container images, as one binary.
 //!
-//! This crate has the commands that run a server or administer a cluster. It is the only one that depends on both gateway and node, and
-//! it alone decides whether metadata and blobs are in this process or in others.
+//! This crate has the commands that run a server or administer a cluster. It is the only crate that depends on both the
+//! gateway, which serves pulls, and the raft node, which stores the metadata. It alone decides whether the two run in
+//! one process.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "a test may panic when it cannot continue"))]
 
@@ -13,6 +14,7 @@ mod healthcheck;
 mod help;
 mod kubernetes;
 mod node;
+mod random;
 mod serve;
 mod settings;
 mod startup;
@@ -23,43 +25,49 @@ use std::error::Error;
 use std::fmt::Display;
 use std::process::ExitCode;
 
-use command::Request;
+use command::Command;
 use roadstead_allocator as _;
+use roadstead_cli_common::exit;
 use rustix::fs::Mode;
 use rustix::process::umask;
 use serde::de::DeserializeOwned;
 use settings::Overrides;
 
 fn main() -> ExitCode {
-    let request = match command::parse(std::env::args_os()) {
-        Ok(request) => request,
-        Err(error) => return roadstead_cli_common::exit::after_parsing(&error),
+    let command = match command::parse(std::env::args_os()) {
+        Ok(command) => command,
+        Err(error) => return exit::after_parsing(&error),
     };
     let variable = |name: &str| std::env::var_os(name);
-    // All files of a server, a cluster or an authority are for this user alone, in any directory, unless their mode is set
-    // explicitly. Commands for a running server start other programs, which would inherit this.
-    if !matches!(request, Request::Client(_) | Request::CredentialHelper(_) | Request::TerraformProvider(_)) {
+    // With this umask, the files that the servers and the `cluster` and `tls` commands create are private to this user,
+    // unless a mode is set explicitly. The client commands keep the user's umask, because they start other programs,
+    // which would inherit the change.
+    if !matches!(command, Command::Client(_) | Command::CredentialHelper { .. } | Command::TerraformProvider(_)) {
         umask(Mode::RWXG | Mode::RWXO);
     }
     // Every setting is validated before anything is bound or written.
-    match request {
-        Request::Serve(options, restore) => {
+    match command {
+        Command::Serve { options, restore } => {
             run_server(options, |options| serve::plan(options, restore, variable), serve::run)
         }
-        Request::Gateway(options) => run_server(options, |options| gateway::plan(options, variable), gateway::run),
-        Request::Node(options) => run_server(options, node::plan, node::run),
-        Request::Cluster(flags) => run_command(cluster::plan(*flags, variable), cluster::run),
-        Request::Tls(flags) => run_command(tls::plan(flags), tls::run),
-        Request::Kubernetes(command) => run_command(Ok::<_, Infallible>(*command), kubernetes::run),
-        Request::Healthcheck => run_command(healthcheck::plan(variable), healthcheck::run),
-        Request::Client(command) => run_command(roadstead_client::plan(*command, variable), roadstead_client::run),
-        Request::CredentialHelper(action) => roadstead_client::credential_helper::run(action, variable),
-        Request::TerraformProvider(command) => run_command(Ok::<_, Infallible>(command), roadstead_terraform::run),
-        Request::Completion(shell) => roadstead_cli_common::exit::print_and_exit(&command::completion(shell)),
+        Command::Gateway(options) => run_server(options, |options| gateway::plan(options, variable), gateway::run),
+        Command::Node(options) => run_server(options, node::plan, node::run),
+        Command::Cluster(flags) => run_command(cluster::plan(*flags, variable), cluster::run),
+        Command::Tls(flags) => run_command(tls::plan(flags), tls::run),
+        Command::Kubernetes(command) => run_command(Ok::<_, Infallible>(*command), kubernetes::run),
+        Command::Healthcheck => run_command(healthcheck::plan(variable), healthcheck::run),
+        Command::Client(command) => match roadstead_client::run(*command, variable) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => exit::failed(error.exit_code(), &error),
+        },
+        Command::CredentialHelper { action } => roadstead_client::credential_helper::run(action, variable),
+        Command::TerraformProvider(command) => run_command(Ok::<_, Infallible>(command), roadstead_terraform::run),
+        Command::Completion { shell } => exit::print_and_exit(&command::completion(shell)),
     }
 }
 
-/// Runs a server role until it ends, or prints its settings for `--check-config`.
+/// Validates the settings of `serve`, `gateway` or `node`, and runs that server until it ends. With `--check-config`,
+/// prints the settings instead of running it.
 fn run_server<T: clap::Args + DeserializeOwned, P: Display, D: Error + 'static, E: Error + 'static>(
     options: Overrides<T>,
     plan: impl FnOnce(Overrides<T>) -> Result<P, D>,
@@ -68,27 +76,27 @@ fn run_server<T: clap::Args + DeserializeOwned, P: Display, D: Error + 'static, 
     let check_only = options.is_check();
     let variables = options.variables().join(", ");
     match plan(options) {
-        Ok(plan) if check_only => roadstead_cli_common::exit::print_and_exit(&plan),
-        // Errors name flags and keys, and the value may have come from a forgotten variable.
+        Ok(plan) if check_only => exit::print_and_exit(&plan),
+        // Error messages name flags and file keys, but the invalid value may come from an environment variable that the
+        // operator has forgotten. The variables that are set are therefore listed too.
         Err(error) if !variables.is_empty() => {
-            let code = roadstead_cli_common::exit::failed(roadstead_cli_common::exit::USAGE, &error);
-            roadstead_cli_common::exit::progress(format_args!(
-                "These environment variables override the configuration file: {variables}"
-            ));
+            let code = exit::failed(exit::USAGE, &error);
+            exit::progress(format_args!("These environment variables override the configuration file: {variables}"));
             code
         }
         plan => run_command(plan, run),
     }
 }
 
-/// Runs a command that does one thing and exits.
+/// Runs a command that is not a server, and returns its exit code. `plan` is the result of validating the command's
+/// flags.
 fn run_command<P, D: Error + 'static, E: Error + 'static>(
     plan: Result<P, D>,
     run: impl FnOnce(P) -> Result<(), E>,
 ) -> ExitCode {
     match plan.map(run) {
-        Err(error) => roadstead_cli_common::exit::failed(roadstead_cli_common::exit::USAGE, &error),
-        Ok(Err(error)) => roadstead_cli_common::exit::failed(roadstead_cli_common::exit::FAILURE, &error),
+        Err(error) => exit::failed(exit::USAGE, &error),
+        Ok(Err(error)) => exit::failed(exit::FAILURE, &error),
         Ok(Ok(())) => ExitCode::SUCCESS,
     }
 }

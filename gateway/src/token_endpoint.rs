@@ -9,14 +9,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use axum::Json;
 use axum::body::Body;
-use axum::response::Response;
-use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::response::{IntoResponse as _, Response};
+use http::header::{AUTHORIZATION, CACHE_CONTROL, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode};
-use roadstead_access::authentication::credentials::Presented;
 use roadstead_access::authentication::error::AuthError;
 use roadstead_access::authentication::jwt::{self, JwtGrant, Subject};
+use roadstead_access::authentication::parse_authorization_header::Presented;
 use roadstead_access::authentication::scope::Scopes;
 use roadstead_access::authentication::tokens_without_nodes::is_disconnected_too_long;
 use roadstead_access::authentication::{AuthenticatedPrincipal, Authenticator, Principal};
@@ -24,18 +25,17 @@ use roadstead_access::authorization;
 use roadstead_api::iso8601;
 use roadstead_base::config::AnonymousPull;
 use roadstead_base::http_server::request_body::{self, BodyError};
-use roadstead_base::http_server::{Authorized, IncomingRequest};
+use roadstead_base::http_server::{Authentication, Authorized, IncomingRequest};
 use roadstead_base::limits::buffer_memory::{Buffer, BufferBudget, BufferOwner};
-use roadstead_base::metadata::configuration_watch::Snapshots;
-use roadstead_base::metadata::snapshot::Snapshot;
 use roadstead_base::oci::pull_path::{ApiBase, RepositoryAddress};
+use roadstead_metadata::configuration_watch::Snapshots;
+use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::TokenHash;
 use roadstead_proto::limits;
 use roadstead_proto::records::story::{Cause, Step};
-use roadstead_proto::time::Timestamp;
 use roadstead_proto::trace::Trace;
 use roadstead_records::audit::refused_sign_ins::RefusedSignIns;
 use roadstead_records::statistics::UsageLog;
@@ -77,19 +77,6 @@ struct TokenResponse<'a> {
     access_token: &'a str,
     expires_in: u64,
     issued_at: String,
-}
-
-#[derive(Serialize)]
-struct TokenErrorBody {
-    errors: [TokenErrorItem; 1],
-    /// The field that Docker displays.
-    details: String,
-}
-
-#[derive(Serialize)]
-struct TokenErrorItem {
-    code: &'static str,
-    message: String,
 }
 
 impl TokenEndpoint {
@@ -135,7 +122,8 @@ impl TokenEndpoint {
         }
     }
 
-    /// Notes why a sign-in failed. The client is not told that its token exists and has expired, but its group is.
+    /// Records why a sign-in failed, for `roadstead why`. The client is not told whether its token is unknown or has
+    /// expired. Only this record says so, and it can be read by the group (tenant) that owns the token.
     fn explain(&self, reason: &TokenRefusal, request: &TokenRequest, story: &mut RunningStory) {
         let snapshot = self.snapshots.current();
         let password = request.password.as_ref().and_then(|password| password.as_ref().ok());
@@ -173,29 +161,37 @@ impl TokenEndpoint {
             Some(_) if is_disconnected_too_long(&self.snapshots) => {
                 return Err(TokenRefusal::CutOff);
             }
-            Some(password) => match self.sign_in(password.as_ref(), &snapshot, client, now).await {
-                Ok(principal) => Principal::Authenticated(principal),
-                // Clients also send credentials of other registries for images that need no token. `docker login` names
-                // no image.
-                Err(error) if self.are_open(&snapshot, &request.scopes, anonymous_pull) => {
-                    // Such guesses must be recorded too. Otherwise passwords could be tried unnoticed.
-                    if matches!(error, AuthError::Malformed | AuthError::Unknown) {
-                        self.refused_sign_ins.add(client, id).await;
+            Some(password) => {
+                let signed_in = match password {
+                    Ok(password) => self.authenticator.sign_in_to_pull(password, &snapshot, client, now).await,
+                    Err(error) => Err(error.clone()),
+                };
+                match signed_in {
+                    Ok(principal) => Principal::Authenticated(principal),
+                    // Wrong credentials yield an anonymous token if all requested images allow anonymous pulls, because
+                    // clients also send credentials that are meant for other registries. `docker login` names no image,
+                    // so it still fails.
+                    Err(error) if self.are_open(&snapshot, &request.scopes, anonymous_pull) => {
+                        // The wrong password is still audited. Otherwise an attacker could guess passwords unnoticed.
+                        if matches!(error, AuthError::Malformed | AuthError::Unknown) {
+                            self.refused_sign_ins.add(client, id).await;
+                        }
+                        Principal::Anonymous
                     }
-                    Principal::Anonymous
+                    Err(error) => return Err(TokenRefusal::Credentials(error)),
                 }
-                Err(error) => return Err(TokenRefusal::Credentials(error)),
-            },
+            }
         };
         let (subject, admission, name, ends_at) = match &principal {
             Principal::Anonymous => (Subject::Anonymous, None, "anonymous", None),
             Principal::Authenticated(principal) => {
                 self.usage.used(principal);
-                authorized.set(true);
+                authorized.set(Authentication::SignedIn);
                 (principal.subject(), principal.admission(), principal.name().name, principal.ends_at())
             }
         };
-        // Only the pull shows whether the first segment of a name is a prefix.
+        // The first segment of an image name may be the prefix of a virtual registry, or part of the repository name.
+        // That is decided only when the image is pulled, so the token gets a scope for each interpretation.
         let addresses = request.scopes.iter().flat_map(|address| {
             [address.clone()]
                 .into_iter()
@@ -217,16 +213,6 @@ impl TokenEndpoint {
         Ok(json(StatusCode::OK, &response))
     }
 
-    async fn sign_in(
-        &self,
-        password: Result<&Secret, &AuthError>,
-        snapshot: &Snapshot,
-        client: IpAddr,
-        now: Timestamp,
-    ) -> Result<AuthenticatedPrincipal, AuthError> {
-        self.authenticator.sign_in_to_pull(password.map_err(Clone::clone)?, snapshot, client, now).await
-    }
-
     /// Whether the request names images, and anonymous clients may pull all of them.
     fn are_open(&self, snapshot: &Snapshot, scopes: &Scopes, anonymous_pull: bool) -> bool {
         let mut addresses = scopes.iter().map(|address| snapshot.prefixes.locate(address)).peekable();
@@ -234,7 +220,8 @@ impl TokenEndpoint {
             && addresses.all(|address| self.may_pull(snapshot, &Principal::Anonymous, &address, anonymous_pull))
     }
 
-    /// Whether a scope is granted. A registry that does not exist and one of another group give the same result.
+    /// Whether the token may include a scope for `address`. The result is false both for an unknown registry and for
+    /// another tenant's, so it does not reveal which registries exist.
     fn may_pull(
         &self,
         snapshot: &Snapshot,
@@ -256,8 +243,8 @@ fn parse_query(head: &Parts) -> Result<TokenRequest, TokenRefusal> {
     Ok(TokenRequest { password, scopes: scopes(head, &query) })
 }
 
-/// The images in the `scope` parameters. At the token endpoint of a virtual registry, bare names belong to that
-/// registry.
+/// The repositories in the request's `scope` parameters. If the request went to the token endpoint of one virtual
+/// registry, names without a registry belong to that registry.
 fn scopes(head: &Parts, parameters: &[(Cow<'_, str>, Cow<'_, str>)]) -> Scopes {
     let (ApiBase(registry), _) = ApiBase::split(head.uri.path());
     let values = parameters.iter().filter(|(name, _)| name == "scope").map(|(_, value)| value.as_ref());
@@ -279,7 +266,7 @@ async fn parse_form(head: &Parts, body: Body, buffer: Buffer) -> Result<TokenReq
     }
 }
 
-/// The status, the error code and the message.
+/// The HTTP status, the OCI error code and the message for a refused token request.
 fn describe(refusal_reason: &TokenRefusal) -> (StatusCode, &'static str, String) {
     match refusal_reason {
         TokenRefusal::Method => {
@@ -333,7 +320,8 @@ fn refusal(reason: &TokenRefusal, id: &HeaderValue) -> Response {
     }
     let (status, code, message) = describe(reason);
     let message = format!("{message} (request {})", id.to_str().unwrap_or("-"));
-    let body = TokenErrorBody { details: message.clone(), errors: [TokenErrorItem { code, message }] };
+    // The message is repeated in `details`, because that is the field that Docker displays.
+    let body = serde_json::json!({ "errors": [{ "code": code, "message": message }], "details": message });
     let mut response = json(status, &body);
     match status {
         StatusCode::UNAUTHORIZED => {
@@ -349,10 +337,6 @@ fn refusal(reason: &TokenRefusal, id: &HeaderValue) -> Response {
 }
 
 fn json(status: StatusCode, body: &impl Serialize) -> Response {
-    let mut response = Response::new(Body::from(serde_json::to_vec(body).unwrap_or_default()));
-    *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     // RFC 6750 section 5.3: tokens must not be cached.
-    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    response
+    (status, [(CACHE_CONTROL, "no-store")], Json(body)).into_response()
 }

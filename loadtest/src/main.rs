@@ -26,7 +26,8 @@ fn main() -> ExitCode {
     let filter = filter.unwrap_or_else(|| Targets::new().with_default(tracing::Level::INFO));
     let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
     tracing_subscriber::registry().with(filter).with(lines).init();
-    // Each runner needs up to four connections. If the limit stays, pulls fail with that reason.
+    // Each simulated client needs up to four connections. If the limit on open files cannot be raised, the error is
+    // ignored: pulls that exceed it fail and report the reason.
     let limit = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
     match command.run() {

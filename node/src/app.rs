@@ -1,8 +1,8 @@
 //! A raft member: its data directory, raft and background jobs.
 //!
-//! Start order: lock the directory; remove leftovers of interrupted writes; open log, state and snapshot; check or
-//! write the marker; start raft; found a group if configured; stand for election if this member is the only voter;
-//! start the background jobs.
+//! A member starts in this order: lock the directory; remove leftovers of interrupted writes; open the log, the state
+//! and the snapshot; check or write the marker file, which names the directory's owner; start raft; create a new raft
+//! group if configured; stand for election if this member is the only voter; start the background jobs.
 
 use std::io;
 use std::path::PathBuf;
@@ -15,6 +15,7 @@ use openraft::network::NetSnapshot;
 use openraft::{RaftMetrics, RaftNetworkFactory, ServerState};
 use parking_lot::Mutex;
 use roadstead_proto::epoch::Revision;
+use roadstead_proto::metadata::ChangeFeed;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
@@ -24,7 +25,7 @@ use crate::clock_skew::ClockSkew;
 use crate::config::{Components, Config, Formation};
 use crate::directory::Directory;
 use crate::error::{StartError, Stopped, raft_error};
-use crate::gateway_sessions::Sessions;
+use crate::gateway_session_expiry::Sessions;
 use crate::local_metadata::LocalMeta;
 use crate::membership::{Leadership, MembershipChanges};
 use crate::raft::config::raft_config;
@@ -41,30 +42,33 @@ use crate::raft_group::name::GroupName;
 use crate::status::{Role, Status};
 use crate::store::files::Closed;
 use crate::store::full_disk::WaitPermit;
-use crate::store::keys::{LOG_FILE, STATE_FILE};
+use crate::store::layout::{LOG_FILE, STATE_FILE};
 use crate::store::lock_and_format::DirectoryLock;
-use crate::watch::Publisher;
 
-/// How often a member reports its applied revision to its watchers.
+/// How often a raft member sends its last applied log index to the gateways that watch it for changes.
 const WATCH_HEARTBEAT: Duration = Duration::from_millis(500);
+/// The number of recent metadata changes that are kept for gateways that reconnect. A gateway that has missed more
+/// changes reloads the whole configuration instead, which takes a single read.
+const WATCH_WINDOW: usize = 4096;
 
 /// How long a stopping member waits for reads in progress before it returns.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A running member.
+/// A running member of the raft group that stores the metadata.
 pub struct Node {
     directory: PathBuf,
     membership: Arc<MembershipChanges>,
     pub(crate) greeter: Arc<Greeter>,
     meta: Arc<LocalMeta>,
     pub(crate) snapshots: Arc<Snapshots>,
-    /// `None` after shutdown.
+    /// The open raft log and the lock on the data directory. `None` after shutdown.
     log: Mutex<Option<OpenLog>>,
     slow_members: Arc<SlowMembers>,
     jobs: TaskTracker,
-    /// Ends the jobs, also if the member is dropped without a shutdown.
+    /// Cancels the background jobs, also if the member is dropped without a shutdown.
     stop: DropGuard,
-    /// Index of the last log entry at the start. This member may have applied and served all entries up to it before.
+    /// Index of the last log entry when the member started. Before its restart, the member may have applied and served
+    /// all entries up to this index.
     last_index_at_start: Option<u64>,
 }
 
@@ -78,7 +82,8 @@ struct OpenLog {
 }
 
 impl Node {
-    /// Starts the member of a data directory, either in its group or waiting to join one.
+    /// Starts a raft member from its data directory. The member resumes in its raft group, creates one, or waits to be
+    /// added to one.
     ///
     /// # Errors
     /// Returns an error if the directory belongs to another member, is in use, incomplete or damaged.
@@ -92,8 +97,8 @@ impl Node {
         }))
     }
 
-    /// Starts a member that reaches the others through the network that `connect` creates. `connect` also returns a
-    /// callback, which receives the membership watch once raft has started.
+    /// Starts a raft member with a custom network. `connect` creates that network, and also returns a callback. Once
+    /// raft has started, the callback is given a watch channel with the current raft membership.
     pub(crate) async fn start_with<N>(
         config: Config,
         components: Components,
@@ -118,10 +123,10 @@ impl Node {
         let Directory { disk, marker, log, log_closed, state, snapshots, lock } = directory;
         let disk_waits = disk.allow_waits();
         let last_index_at_start = log.last_index();
-        let publisher = Arc::new(Publisher::new(Revision(state.applied_index().unwrap_or(0))));
+        let feed = Arc::new(ChangeFeed::new(WATCH_WINDOW, Revision(state.applied_index().unwrap_or(0))));
         let compactor = Arc::clone(log.compactor());
-        let machine = Machine::new(state.clone(), snapshots.clone(), publisher.clone(), compactor.clone())
-            .map_err(storage_error)?;
+        let machine =
+            Machine::new(state.clone(), snapshots.clone(), feed.clone(), compactor.clone()).map_err(storage_error)?;
         let writer = Writer::start(Arc::clone(&log));
         let store = LogStore::new(Arc::clone(&log), writer.clone(), Arc::clone(&state));
         let name = Arc::new(GroupName::new(config.data_dir.clone(), &marker));
@@ -135,7 +140,7 @@ impl Node {
             compactor,
             state,
             disk: Arc::clone(&disk),
-            publisher,
+            feed,
             sessions: Sessions::default(),
             clock: components.clock,
             skew,
@@ -173,8 +178,8 @@ impl Node {
         Ok(node)
     }
 
-    /// Resumes from the state in the directory, or founds a group of one if the configuration says so. A member that is
-    /// its group's only voter stands for election at once: there is no other leader to wait for.
+    /// Resumes from the state in the data directory, or creates a raft group with this single member if `formation`
+    /// says so. The only voter of a group stands for election at once, because there is no other leader to wait for.
     async fn resume_or_found(&self, formation: &Formation) -> Result<(), StartError> {
         let is_founded = self.group().is_initialized().await.map_err(raft_error)?;
         let has_no_name = self.membership.name.get().is_none();
@@ -204,11 +209,13 @@ impl Node {
             membership.group.runtime_config().elect(membership.may_elect());
             async move { membership.leadership.lead().await }
         });
-        let publisher = Arc::clone(&self.meta.publisher);
+        // Gateways watch this member for metadata changes, and take a heartbeat as proof that they have missed none. So
+        // a member that is cut off from the quorum sends no heartbeats, which lets the gateways detect the problem.
+        let feed = Arc::clone(&self.meta.feed);
         let membership = Arc::clone(&self.membership);
         self.every(WATCH_HEARTBEAT, move || {
             if membership.leadership.is_current() {
-                publisher.send_heartbeat();
+                feed.send_heartbeat();
             }
             std::future::ready(())
         });
@@ -221,7 +228,8 @@ impl Node {
         self.every(timing.checkpoint, move || {
             let state = Arc::clone(&state);
             async move {
-                // If this fails, the next apply fails too, and raft stops with the reason.
+                // The error is only logged. After a failed sync, applying the next log entry fails too, and raft then
+                // stops with that error.
                 if let Err(error) = blocking(move || state.checkpoint()).await {
                     tracing::error!(%error, "failed to sync the state file");
                 }
@@ -260,14 +268,15 @@ impl Node {
         self.membership.name.get()
     }
 
-    /// Returns once there is a leader and this member has applied every entry that it may have served before its last
-    /// stop.
+    /// Waits until the raft group has a leader and this member has caught up with the log that it had at its start.
+    /// Reads then return no older state than before the restart.
     ///
     /// # Errors
     /// Returns an error if the member stopped, or cannot get ready because its disk is full.
     pub async fn ready(&self) -> Result<(), Stopped> {
-        // The cluster's commit index is never restored from disk. If it covers the old log, the current leader has
-        // either committed that log or replaced it.
+        // `cluster_committed` is the commit index as reported by the current leader. It is never restored from disk.
+        // Once it reaches `last_index_at_start`, the leader has committed or replaced every entry that this member had
+        // at its start.
         let is_ready = |metrics: &RaftMetrics<Types>| {
             let index = |id: &Option<LogId>| id.map(|id| id.index);
             metrics.current_leader.is_some()
@@ -350,11 +359,11 @@ impl Node {
         }
     }
 
-    /// Closes the files without transferring the leadership. A test that cuts the power first gets the state after a
-    /// crash.
+    /// Closes the files without transferring the raft leadership. To simulate a crash, a test first simulates a power
+    /// loss and then calls this.
     #[cfg(any(test, feature = "test-util"))]
     pub async fn crash(&self) {
-        // Write errors are expected: the test has cut the power.
+        // Write errors are expected here, because the test has simulated a power loss.
         let _ = self.close().await;
     }
 
@@ -377,7 +386,8 @@ impl Node {
             return Ok(());
         };
         self.stop.token().cancel();
-        // From here on, the steps below fail on a full disk instead of waiting for space.
+        // While `disk_waits` exists, a write to a full disk waits for space. It is dropped so that the shutdown fails
+        // instead of hanging.
         drop(disk_waits);
         self.jobs.close();
         self.jobs.wait().await;

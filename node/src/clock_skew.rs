@@ -1,7 +1,7 @@
 //! Finds the nodes and gateways whose clock differs from that of this node.
 //!
-//! Members send their time with each response, and gateways with each keep-alive. The leader reports the differences, and corrects
-//! nothing: its own clock gives each command its time.
+//! Raft members send their time with each response, and gateways with each keep-alive. The raft leader only reports the
+//! differences. Nothing has to be corrected, because every command is timestamped by the leader's own clock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,13 +11,14 @@ use parking_lot::{Mutex, MutexGuard};
 use roadstead_proto::clock::{Clock, ClockReading};
 use roadstead_proto::time::{CLOCK_TOLERANCE, Timestamp, WrongClock};
 
-/// How long a reading counts. Members and gateways send one at least every second.
+/// How long the time that a node or gateway has reported is used to detect clock skew. Each reports its time at least
+/// every second.
 const READING_VALIDITY: Duration = Duration::from_secs(3);
 
 pub(crate) struct ClockSkew {
     node_id: u64,
     clock: Arc<dyn Clock>,
-    /// By the owner of the clock.
+    /// The last reported time of each node or gateway, keyed by a name such as `node 2`.
     readings: Mutex<BTreeMap<String, ClockReading>>,
 }
 

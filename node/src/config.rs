@@ -15,7 +15,7 @@ use crate::store::file_access::{FileAccess, PlainFiles};
 pub struct Config {
     /// The data directory, used by this member only. Created if missing.
     pub data_dir: PathBuf,
-    /// This member's number in its group. Numbers are never reused.
+    /// The id of this member in its raft group. Ids are never reused.
     pub node_id: u64,
     /// The address where other members reach this one, `host:port`.
     pub address: String,
@@ -43,9 +43,9 @@ impl Config {
 /// How a member with an empty directory joins a group. Ignored if the directory already belongs to a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Formation {
-    /// Founds a group with itself as the only member.
+    /// Creates a new raft group with this node as the only member.
     Alone,
-    /// Waits until an administrator founds a group with it, or until a member of a group adds it.
+    /// Waits until an administrator initialises a new raft group on this node, or adds the node to an existing group.
     Wait,
 }
 
@@ -53,7 +53,8 @@ pub enum Formation {
 pub struct Timing {
     /// Interval of the leader's heartbeats.
     pub heartbeat: Duration,
-    /// How long the answer to a heartbeat counts. Less than `election_min`.
+    /// Time limit for the response to a heartbeat. A later response does not count for the quorum. Less than
+    /// `election_min`.
     pub heartbeat_timeout: Duration,
     /// Minimum election timeout.
     pub election_min: Duration,
@@ -61,23 +62,25 @@ pub struct Timing {
     pub election_max: Duration,
     /// How long a call waits for a quorum. Also how long a stopping leader tries to transfer the leadership.
     pub quorum_timeout: Duration,
-    /// How long a membership change waits for a quorum, and for the node that it concerns.
+    /// How long a change of the raft membership waits for a quorum, and for a response from the affected node.
     pub change_timeout: Duration,
     /// Interval at which a member without a leader asks the others whether it is still a member.
     pub greet_interval: Duration,
-    /// Interval at which the leader ends expired sessions.
+    /// How often the raft leader ends the sessions of gateways that have stopped sending keep-alives.
     pub session_check: Duration,
-    /// Longest interval between checkpoints, which make applied entries durable.
+    /// The longest time between two syncs of the state file (checkpoints), which make the applied log entries durable.
     pub checkpoint: Duration,
 }
 
 impl Default for Timing {
     fn default() -> Self {
         Self {
-            // The leader's lease counts from when a heartbeat was due. On a slow line it waits for the previous answer, and
-            // then ages by this interval at most.
+            // A short interval keeps the raft leader's lease fresh on a slow network. There, a heartbeat has to wait
+            // for the response to the previous one. That wait shortens the lease, which counts from the time when the
+            // heartbeat was due.
             heartbeat: Duration::from_millis(200),
-            // The longest round trip between the members of a quorum. If they are slower, the leader accepts no writes.
+            // This is the longest round trip that is tolerated between raft members. If no quorum responds within it,
+            // the leader accepts no writes.
             heartbeat_timeout: Duration::from_millis(650),
             // A follower becomes a candidate when it has received no heartbeat for the leader's lease (`election_max`)
             // plus a random time between `election_min` and `election_max`: 1.6 to 1.7 s after the leader's last
@@ -87,7 +90,8 @@ impl Default for Timing {
             election_max: Duration::from_millis(850),
             // Longer than one election, so that most calls made during one succeed.
             quorum_timeout: Duration::from_secs(5),
-            // An administrator waits for this call, and waiting is better than repeating it on a busy machine.
+            // A membership change is run by an administrator. On a busy machine, a long wait is better than a timeout
+            // that forces a retry.
             change_timeout: Duration::from_secs(30),
             greet_interval: Duration::from_secs(2),
             session_check: SESSION_TTL / 6,
@@ -112,8 +116,8 @@ pub struct Compaction {
 
 impl Default for Compaction {
     fn default() -> Self {
-        // 16 MiB are some 30,000 entries and a second or two of applying. An entry with the access counts of five
-        // seconds may take up to a MiB, so the size is checked more often than that many entries take to arrive.
+        // 16 MiB of raft log hold about 30,000 entries, which take a second or two to apply. But an entry that carries
+        // a gateway's usage report can have up to 1 MiB, so the size of the log is checked every 1,000 entries.
         Self { snapshot_every: 1_000, log_bytes_min: 16 << 20, log_percent_min: 50, keep: 5_000 }
     }
 }

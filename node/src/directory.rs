@@ -1,8 +1,8 @@
 //! The data directory of a member: checks its owner and opens its files.
 //!
-//! The order of a first start is: lock, databases, marker. If the marker exists, the databases exist too. So a
-//! directory without a marker is new or its setup was interrupted, and a directory with a marker but no log has lost
-//! data.
+//! A first start locks the directory, creates the databases, and then writes the marker file, which names the owner. So
+//! a directory without a marker is new, or its setup was interrupted. A directory with a marker but no raft log has
+//! lost data.
 
 use std::io;
 use std::path::Path;
@@ -15,7 +15,7 @@ use crate::raft::snapshot::Snapshots;
 use crate::store::file_access::FileAccess;
 use crate::store::files::{Closed, sweep_parts, sync_directory, with_path};
 use crate::store::full_disk::{Disk, is_disk_full};
-use crate::store::keys::{LOG_FILE, SNAPSHOT_FILE, STATE_FILE};
+use crate::store::layout::{LOG_FILE, SNAPSHOT_FILE, STATE_FILE};
 use crate::store::lock_and_format::{self, DirectoryLock, Marker};
 use crate::store::state::StateFile;
 
@@ -37,7 +37,7 @@ impl Directory {
         let disk = Disk::new(file_access);
         let storage_error = |source| {
             let directory = path.to_owned();
-            // The databases do not pass on the kind of an error.
+            // redb does not pass on the `ErrorKind` of an I/O error, so `disk` is asked too.
             if disk.is_full() || is_disk_full(&source) {
                 StartError::DiskFull { directory }
             } else {
@@ -61,8 +61,8 @@ impl Directory {
             with_path(&path.join(STATE_FILE), || StateFile::open(Arc::clone(&disk), path)).map_err(storage_error)?;
         let marker = match marker {
             Some(marker) => marker,
-            // The marker is written last. Without it the directory is new or its setup was interrupted; in both cases
-            // the log is empty.
+            // The marker file is written last during setup. If it is missing and the raft log is empty, the directory
+            // is new or its setup was interrupted, so the setup is completed now.
             None if log.is_pristine() => {
                 let marker = Marker { cluster: String::new(), node: config.node_id, joined_after: 0 };
                 lock_and_format::write(path, &marker).map_err(storage_error)?;
@@ -106,7 +106,7 @@ pub(crate) fn create_private(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Closes the files of a found directory to other users.
+/// Makes the files of an existing data directory accessible to this user only.
 fn close_files(path: &Path) -> io::Result<()> {
     #[cfg(unix)]
     for file in [LOG_FILE, STATE_FILE, SNAPSHOT_FILE] {

@@ -13,9 +13,9 @@ pub enum StartError {
     #[error("the data directory {} belongs to node {found}, not to node {expected}", directory.display())]
     OtherNode {
         directory: PathBuf,
-        /// The node number in the directory's marker.
+        /// The id of the node that owns the directory, according to its marker file.
         found: u64,
-        /// The configured node number.
+        /// The id that this node is configured with.
         expected: u64,
     },
     /// A part of the directory is missing. A member that lost its log or its vote could vote twice in one term, or lose

@@ -36,7 +36,7 @@ mod clock_skew;
 mod config;
 mod directory;
 mod error;
-mod gateway_sessions;
+mod gateway_session_expiry;
 pub mod grpc;
 mod local_metadata;
 mod membership;
@@ -48,7 +48,6 @@ mod stop_reason;
 mod store;
 #[cfg(any(test, feature = "test-util"))]
 pub mod testing;
-mod watch;
 
 pub use app::Node;
 pub use config::{Compaction, Components, Config, Formation, Timing};

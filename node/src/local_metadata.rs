@@ -1,4 +1,5 @@
-//! The metadata in this process: implements the traits of `roadstead-proto` on this member of the group.
+//! Reads and writes the metadata through the raft member in this process, by implementing the metadata traits of
+//! `roadstead-proto`.
 //!
 //! Reads run on the caller's task, not on the blocking pool: a read takes a few microseconds from redb's cache, less
 //! than a switch to another thread and back (`benches/latency.rs` measures both).
@@ -15,6 +16,7 @@ use openraft::{Instant as _, LinearizerOption};
 use roadstead_proto::cache::lease::{AcquireRequest, Acquired, Completion, LeaseKey, SESSION_TTL, SessionId};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::epoch::{FencingToken, Revision};
+use roadstead_proto::metadata::ChangeFeed;
 use roadstead_proto::metadata::command::{Command, Proposal};
 use roadstead_proto::metadata::fleet::{Fleet, Registration, Report};
 use roadstead_proto::metadata::outcome::{CompletionResult, Outcome};
@@ -29,26 +31,25 @@ use roadstead_state::{query, read};
 use tokio::time::timeout;
 
 use crate::clock_skew::ClockSkew;
-use crate::gateway_sessions::Sessions;
+use crate::gateway_session_expiry::Sessions;
 use crate::raft::compaction::Compactor;
 use crate::raft::config::by_heartbeats;
 use crate::raft::{ApplyAnswer, Group, Types, Write, export};
 use crate::store::full_disk::Disk;
 use crate::store::rows::is_unreadable;
 use crate::store::state::{StateFile, View};
-use crate::watch::Publisher;
 
-/// How long a leader with an expired lease tries to reach its quorum before it refers a write to another member. A
-/// reachable quorum responds within a few heartbeats.
+/// How long a raft leader whose leader lease has expired tries to reach its quorum, before it tells the client to send
+/// the write to another member. A reachable quorum responds within a few heartbeats.
 const LEASE_CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// [`MetaStore`] and [`Leases`] on this member.
+/// Access to the metadata through the raft member in this process. Implements [`MetaStore`] and [`Leases`].
 pub struct LocalMeta {
     pub(crate) group: Group,
     pub(crate) compactor: Arc<Compactor>,
     pub(crate) state: Arc<StateFile>,
     pub(crate) disk: Arc<Disk>,
-    pub(crate) publisher: Arc<Publisher>,
+    pub(crate) feed: Arc<ChangeFeed>,
     pub(crate) sessions: Sessions,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) skew: Arc<ClockSkew>,
@@ -57,7 +58,8 @@ pub struct LocalMeta {
 }
 
 impl LocalMeta {
-    /// A consistent view of the rows.
+    /// A point-in-time view of the metadata. For a linearizable read, this member first confirms that it is the raft
+    /// leader.
     async fn view(&self, consistency: Consistency) -> Result<View, MetaError> {
         if consistency == Consistency::Linearizable {
             self.confirm_leadership(by_heartbeats()).await?;
@@ -65,17 +67,18 @@ impl LocalMeta {
         self.state.read().map_err(|error| MetaError::Unavailable(error.to_string()))
     }
 
-    /// The open sessions, as this member knows them.
+    /// The gateways that are registered in the cluster (their open sessions), according to this member's local state.
     pub(crate) async fn sessions(&self) -> Result<Vec<(SessionId, Session)>, MetaError> {
         read::sessions(self.view(Consistency::Local).await?.rows()).map_err(read_error)
     }
 
-    /// The fleet with the `open` sessions, while this member leads in `term`.
+    /// The status of the gateways whose sessions are in `open`, and the nodes and gateways whose clock is skewed. The
+    /// caller must be the raft leader of `term`.
     pub(crate) fn fleet_of(&self, term: u64, open: Vec<(SessionId, Session)>) -> Fleet {
         Fleet { wrong_clocks: self.skew.wrong_clocks(), ..self.sessions.fleet(term, open, self.clock.monotonic()) }
     }
 
-    /// Runs a query, and also returns the revision of the state that it saw.
+    /// Runs a query. Also returns the revision (raft log index) of the state that was read.
     pub(crate) async fn read_at(
         &self,
         query: Query,
@@ -92,12 +95,13 @@ impl LocalMeta {
         response.map_err(read_error)
     }
 
-    /// The revision up to which this member has applied the log.
+    /// The index of the last raft log entry that this member has applied.
     pub(crate) fn applied(&self) -> Revision {
         Revision(self.state.applied_index().unwrap_or(0))
     }
 
-    /// Waits up to `max_wait` until this member has applied `revision`. Returns whether it has.
+    /// Waits up to `max_wait` until this member has applied the raft log up to the index `revision`. Returns whether it
+    /// has.
     pub(crate) async fn wait_applied(&self, revision: Revision, max_wait: Duration) -> bool {
         if self.applied() >= revision {
             return true;
@@ -106,7 +110,8 @@ impl LocalMeta {
         wait.applied_index_at_least(Some(revision.0), "this member catches up").await.is_ok()
     }
 
-    /// Returns once this member has applied everything that was committed when this was called.
+    /// Confirms that this member is the raft leader, and waits until it has applied everything that was committed
+    /// before the call.
     async fn confirm_leadership(&self, option: LinearizerOption) -> Result<(), MetaError> {
         match timeout(self.quorum_timeout, self.group.ensure_linearizable(option)).await {
             Ok(Ok(_)) => Ok(()),
@@ -133,7 +138,7 @@ impl LocalMeta {
                     }
                     _ => return Err(not_leader(&forward)),
                 },
-                // After any other error the outcome of the write is unknown.
+                // Any error other than a redirect to the leader leaves it unknown whether the write was committed.
                 Err(error) => return Err(MetaError::Unavailable(error.to_string())),
             }
         }
@@ -148,7 +153,8 @@ impl LocalMeta {
         self.group.voter_ids().eq([id])
     }
 
-    /// Fails if the disk of this member is full. Other members of the group may take writes meanwhile.
+    /// Fails if the disk of this member is full. In a group with other voters the error is `NotLeader`, so that the
+    /// client tries another member.
     fn check_disk(&self) -> Result<(), MetaError> {
         match self.disk.is_full() {
             false => Ok(()),
@@ -157,7 +163,8 @@ impl LocalMeta {
         }
     }
 
-    /// Returns once the disk is full and no other member could complete a write.
+    /// Completes when the disk is full and this member is the only voter, so that no write can succeed. With other
+    /// voters it never completes.
     async fn writes_blocked(&self) {
         self.disk.wait_until_full().await;
         if !self.is_only_voter() {
@@ -173,12 +180,14 @@ impl LocalMeta {
     /// Whether a quorum responded to this member, the leader, recently.
     fn has_quorum_contact(&self) -> bool {
         let metrics = self.group.metrics().borrow_watched().clone();
-        // On a slow line, the last answer is to a heartbeat of two round trips ago.
+        // The limit is generous because, on a slow network, the last acknowledged heartbeat was sent up to two round
+        // trips ago.
         let recent = SESSION_TTL / 2;
         self.is_only_voter() || metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < recent)
     }
 
-    /// Ends expired sessions. One step of the leader's background job; does nothing on other members.
+    /// Ends the sessions of gateways that have stopped sending keep-alives, which releases their download leases. A
+    /// background job calls this periodically. It does nothing unless this member is the raft leader.
     ///
     /// # Errors
     /// Returns an error if the sessions could not be read or ended. The next step tries again.
@@ -200,12 +209,14 @@ impl LocalMeta {
     }
 }
 
-/// Leadership is confirmed by the lease while that is fresh, otherwise by a round of heartbeats.
+/// The option for a linearizable read that relies on the raft leader's lease. If the lease is not fresh, leadership is
+/// confirmed by a round of heartbeats.
 fn by_lease() -> LinearizerOption {
     LinearizerOption::new(None, true)
 }
 
-/// Distinguishes an unreadable store from a damaged one, also in the response to the client.
+/// Logs a failed read and converts its error: `Unavailable` if the file cannot be read, `Damaged` if its content is
+/// invalid.
 fn read_error(error: RowsError) -> MetaError {
     let cause = std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default();
     tracing::error!(%error, cause, "failed to read the metadata");
@@ -261,7 +272,7 @@ impl MetaStore for LocalMeta {
                 after.0
             )));
         }
-        self.publisher.watch(after)
+        self.feed.watch(after)
     }
 
     async fn snapshot(&self) -> Result<SnapshotPieces, MetaError> {
@@ -276,11 +287,12 @@ impl Leases for LocalMeta {
         metadata::open_session(self, registration).await
     }
 
-    /// Changes only the leader's memory. The leader first confirms by its lease (or by a round of heartbeats if the
-    /// lease is not fresh) that it still leads. Otherwise a gateway that is partitioned together with an old leader
-    /// would trust a session that the new leader has ended.
+    /// Records a gateway's keep-alive in the raft leader's memory, without a log entry. The leader first confirms that
+    /// it still leads. Otherwise a gateway that is partitioned together with an old leader would believe that it is
+    /// still registered, although the new leader has ended its session.
     async fn keep_alive(&self, session: SessionId, report: &Report) -> Result<Fleet, MetaError> {
-        // Otherwise a gateway would trust a session under which it gets no lease.
+        // With a full disk, this member cannot grant the leases that gateways need to download a blob. It refuses the
+        // keep-alive too, so that the gateway stops relying on this member for leases.
         self.check_disk()?;
         self.confirm_leadership(by_lease()).await?;
         let term = self.leader_term().ok_or(MetaError::NotLeader { leader: None })?;
@@ -309,8 +321,8 @@ impl Leases for LocalMeta {
 
     async fn await_release(&self, key: &LeaseKey, token: FencingToken, max_wait: Duration) -> Result<bool, MetaError> {
         let wait = async {
-            // The token is the revision of the grant. A member that has not applied that revision does not know the
-            // lease yet.
+            // `token` is the raft log index at which the lease was granted. This member first has to apply that index.
+            // Otherwise it would not find the lease, and would wrongly report it as released.
             if !self.wait_applied(Revision(token.0), max_wait).await {
                 return Ok(false);
             }

@@ -1,11 +1,12 @@
-//! Founds a new group from a snapshot file that `Admin.Snapshot` returned.
+//! Restores a backup: creates a new raft group from a snapshot file that `Admin.Snapshot` returned.
 //!
 //! The result is the data directory of a single member whose log begins behind the snapshot. The rows are loaded when
 //! the member starts, as after a snapshot installation that a crash interrupted. The group gets a new name, so that
 //! members of the old group that still run do not accept its messages.
 //!
-//! Gateways and clients remember what the old group did after the snapshot. So the new group assigns no revision and no id that
-//! the old one may have assigned, and knows no session or lease. Both also hold for a second restore of the same snapshot.
+//! Gateways and clients may remember log indexes and ids that the old group assigned after the snapshot. So the new
+//! group never reuses one of them, not even if the same snapshot is restored twice. It also drops the sessions of
+//! gateways and their download leases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -26,18 +27,21 @@ use crate::raft::{LogId, Membership, StoredMembership};
 use crate::raft_group::name::new_name;
 use crate::store::files::damaged;
 use crate::store::full_disk::Disk;
-use crate::store::keys::{LOG_FILE, MARKER_FILE, PART_SUFFIX, SNAPSHOT_FILE};
+use crate::store::layout::{LOG_FILE, MARKER_FILE, PART_SUFFIX, SNAPSHOT_FILE};
 use crate::store::lock_and_format::{self, Marker};
 use crate::store::state::AppliedState;
 
-/// More commands than a group applies in a millisecond.
+/// A raft group that is restored from a backup starts at the log index `Unix time in milliseconds × this factor`. No
+/// group applies that many commands in a millisecond, so the index is beyond any that the old group has reached.
 const REVISIONS_PER_MILLISECOND: u64 = 100;
-/// How far the new group's first revision is ahead of the snapshot if the clock is behind: more commands than a group applies
-/// between two backups (a thousand a second for a month and a half).
+/// How many log indexes a restored group skips if the clock is behind, so that it reuses no index of the old group.
+/// This is more than a group applies between two backups: a thousand commands a second for a month and a half.
 const RESTORE_GAP: u64 = 1 << 32;
-/// More registries, upstreams or tokens than a group creates in a second, on average.
+/// How many ids a restored group skips for each second since the snapshot, so that it reuses no id of the old group. No
+/// group creates that many registries, upstreams or tokens in a second, on average.
 const IDS_PER_SECOND: u64 = 10;
-/// Ids that are skipped whatever the age of the snapshot is, for bursts and for a clock that is behind.
+/// How many ids a raft group that is restored from a backup skips, in addition to `IDS_PER_SECOND` for each second of
+/// the backup's age. This margin covers bursts of new ids, and a clock that is behind.
 const ID_GAP: u64 = 10_000;
 
 /// Why the restore failed.
@@ -85,14 +89,15 @@ pub fn restore(
     LogFile::create_after(&Disk::plain(), directory, applied)
         .and_then(|()| new_name())
         .and_then(|cluster| {
-            // Written last: a directory without a marker counts as not set up.
+            // The marker file is written last, because a data directory counts as set up only once that file exists.
             lock_and_format::write(directory, &Marker { cluster: cluster.clone(), node: node_id, joined_after: 0 })?;
             Ok(cluster)
         })
         .map_err(|error| failed(io::Error::new(error.kind(), format!("{LOG_FILE}: {error}"))))
 }
 
-/// Whether a directory is missing or empty, but for what a new file system has and what an interrupted restore has left.
+/// Whether a backup can be restored into `directory`: it must be missing or empty. `lost+found` and the files of an
+/// interrupted restore are ignored.
 ///
 /// # Errors
 /// If it cannot be read.
@@ -100,7 +105,8 @@ pub fn is_unused(directory: &Path) -> io::Result<bool> {
     Ok(names(directory)?.iter().all(|name| name == "lost+found" || is_leftover(name)))
 }
 
-/// A directory that a node has used also has its marker and its state.
+/// Whether an interrupted restore may have left a file of this name. The directory of a real node is not mistaken for
+/// leftovers, because it also has a marker file and a state file, which this function rejects.
 fn is_leftover(name: &str) -> bool {
     let is_part = |of| name.starts_with(of) && name.ends_with(PART_SUFFIX);
     [SNAPSHOT_FILE, LOG_FILE].contains(&name) || [SNAPSHOT_FILE, LOG_FILE, MARKER_FILE].into_iter().any(is_part)
@@ -120,19 +126,23 @@ fn check(mut rows: Reader) -> io::Result<LogId> {
     Ok(applied)
 }
 
-/// The log position where the new group begins: behind every revision that the old group can have reached since the
-/// snapshot. Clients that have seen later revisions of the old group reload everything, and no fencing token is granted
-/// twice. The position follows the clock, so that it is also behind the revisions of groups that were restored earlier.
+/// The raft log position at which a group that is restored from a backup begins. It is beyond every log index that the
+/// old group can have reached since the backup. So clients that have seen such an index reload everything, and no lease
+/// token (a log index) is granted twice. The position is derived from the clock, so that it is also beyond those of
+/// groups that were restored earlier.
 fn first_position(applied: LogId, now: Timestamp) -> LogId {
     let by_clock = now.0.saturating_mul(REVISIONS_PER_MILLISECOND);
     let is_plausible = by_clock > applied.index.max(RESTORE_GAP);
     LogId { index: if is_plausible { by_clock } else { applied.index.saturating_add(RESTORE_GAP) }, ..applied }
 }
 
-/// The value of a row in the new group, or `None` if the row is left out. `key` begins with the id of the table.
+/// The value with which a row of the backup is restored, or `None` if the row is left out. `key` begins with the id of
+/// the table.
 fn restored_value(key: &[u8], value: Vec<u8>, now: Timestamp) -> io::Result<Option<Vec<u8>>> {
     match key.first_chunk().and_then(|id| Table::from_id(u16::from_be_bytes(*id))) {
-        // A gateway would keep its session alive, and with it the leases that it has released since the snapshot.
+        // The sessions of gateways and their download leases are not restored. A gateway that still runs would keep its
+        // restored session alive. The leases that it has released since the backup would then never end, and would
+        // block other gateways.
         Some(Table::Sessions | Table::Leases) => Ok(None),
         Some(Table::Counters) => {
             let counters = Counters::decode(&value).map_err(|error| damaged(error.to_string()))?;
@@ -142,10 +152,12 @@ fn restored_value(key: &[u8], value: Vec<u8>, now: Timestamp) -> io::Result<Opti
     }
 }
 
-/// Skips the ids that may have been assigned since the snapshot. Issued JWTs name tokens, claim rules and signing keys by id,
-/// image names contain the id of a registry, and settings those of groups and upstreams.
+/// Advances the id counters past the ids that the old group may have assigned since the snapshot. Such ids are still in
+/// use outside the metadata: issued JWTs name tokens, claim rules and signing keys by id, image names contain the id of
+/// a registry, and settings contain those of groups and upstreams.
 fn skip_ids(mut counters: Counters, now: Timestamp) -> Counters {
-    // The first gateway creates the first configuration only while no registry was ever created.
+    // The counters of a cluster that was never configured stay zero, because the first gateway creates the initial
+    // configuration only while `last_registry` is zero.
     if counters.last_registry == 0 {
         return counters;
     }

@@ -3,14 +3,14 @@
 /// The status of a member at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
-    /// The name of its group. Empty until it joins one.
+    /// The name of the cluster (raft group) that the member belongs to. Empty until the member joins one.
     pub cluster: String,
     /// The member's number.
     pub node: u64,
     pub role: Role,
     /// The leader, as far as this member knows.
     pub leader: Option<u64>,
-    /// Its current raft term.
+    /// The member's current raft term.
     pub term: u64,
     /// The voters, as this member knows them.
     pub voters: Vec<u64>,
@@ -18,15 +18,16 @@ pub struct Status {
     pub last_log: Option<u64>,
     /// Index of the last entry that it knows to be committed.
     pub committed: Option<u64>,
-    /// Index of the last applied entry: the revision of its rows.
+    /// The index of the last raft log entry that the member has applied to its state.
     pub applied: Option<u64>,
-    /// Number of entries that it would apply again after a crash.
+    /// The number of log entries that are applied but not yet synced to the state file. They would be applied again
+    /// after a crash.
     pub unsynced: u64,
     /// Index of the last entry that its snapshot covers.
     pub snapshot: Option<u64>,
-    /// Whether its disk is full: it records nothing until there is space.
+    /// Whether the member's disk is full. It then stores no changes until there is space.
     pub is_disk_full: bool,
-    /// The voters whose answers to it come too late to count for the quorum, with their round trip.
+    /// The voters whose responses reach this member too late to count for the quorum, with their round-trip times.
     pub slow_voters: Vec<(u64, std::time::Duration)>,
     /// Number of entries in its log.
     pub log_entries: u64,

@@ -2,7 +2,7 @@
 
 use tokio::sync::watch;
 
-/// Set once. Later reasons are ignored.
+/// Holds the reason why this raft member has to stop. Only the first reason is kept.
 #[derive(Debug)]
 pub(crate) struct StopReason(watch::Sender<Option<String>>);
 

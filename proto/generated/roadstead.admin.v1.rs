@@ -37,7 +37,7 @@ pub struct TransferLeaderResponse {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StatusRequest {
-    /// Only the status of the called node.
+    /// Whether to return only the status of the called node.
     #[prost(bool, tag = "1")]
     pub local: bool,
 }
@@ -89,7 +89,7 @@ pub struct NodeStatus {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotRequest {
-    /// The state of the called node, which may be out of date.
+    /// Whether to use the state of the called node, which may be out of date.
     #[prost(bool, tag = "1")]
     pub local: bool,
 }

@@ -75,7 +75,7 @@ pub struct PrefixClaim {
     pub group_path: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub registry: u64,
-    /// a revision
+    /// the revision at which the prefix was claimed
     #[prost(uint64, tag = "4")]
     pub since: u64,
 }
@@ -103,11 +103,11 @@ pub struct WarmUpRun {
     /// The first images that failed.
     #[prost(string, repeated, tag = "3")]
     pub images: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The error of each of them.
+    /// The error of each image in `images`, in the same order.
     #[prost(string, repeated, tag = "4")]
     pub errors: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-/// The field that rows of registries and upstreams have in common.
+/// Decodes only the group from a `Registry` or `Upstream` row. Both have it as field 2.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OfGroup {
     #[prost(uint64, tag = "2")]
@@ -141,7 +141,7 @@ pub struct Credentials {
     pub password: ::core::option::Option<SealedSecret>,
     #[prost(bytes = "vec", tag = "3")]
     pub id: ::prost::alloc::vec::Vec<u8>,
-    /// the IDs under keys that the current one replaces
+    /// the values of `id` under earlier secret keys
     #[prost(bytes = "vec", repeated, tag = "4")]
     pub former_ids: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
     #[prost(message, optional, tag = "5")]
@@ -332,7 +332,7 @@ pub struct ClaimRule {
     pub created_at: u64,
     #[prost(uint64, tag = "4")]
     pub updated_at: u64,
-    /// a revision
+    /// revision of the last change of the claims or the provider; earlier sign-ins are invalid
     #[prost(uint64, tag = "5")]
     pub admission: u64,
 }
@@ -355,7 +355,7 @@ pub struct GitLabInstance {
     pub rules: ::prost::alloc::vec::Vec<ProjectRule>,
     #[prost(uint64, tag = "3")]
     pub updated_at: u64,
-    /// a revision
+    /// revision of the last change of the URL; earlier sign-ins are invalid
     #[prost(uint64, tag = "4")]
     pub admission: u64,
 }
@@ -372,7 +372,7 @@ pub struct CleanupSettings {
     #[prost(bool, tag = "5")]
     pub notify_on_failure: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CleanupPolicy {
     #[prost(uint64, tag = "1")]
     pub group: u64,
@@ -380,8 +380,6 @@ pub struct CleanupPolicy {
     pub settings: ::core::option::Option<CleanupSettings>,
     #[prost(uint64, optional, tag = "3")]
     pub next_run_at: ::core::option::Option<u64>,
-    #[prost(uint64, optional, tag = "4")]
-    pub running_since: ::core::option::Option<u64>,
     #[prost(message, optional, tag = "5")]
     pub last_run: ::core::option::Option<CleanupRun>,
     #[prost(uint64, tag = "6")]
@@ -389,37 +387,16 @@ pub struct CleanupPolicy {
     #[prost(uint64, tag = "7")]
     pub updated_at: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CleanupRun {
     #[prost(uint64, tag = "1")]
     pub at: u64,
     #[prost(uint64, tag = "2")]
-    pub deleted_entries: u64,
+    pub deleted_objects: u64,
     #[prost(uint64, tag = "3")]
     pub deleted_bytes: u64,
-    #[prost(string, optional, tag = "4")]
-    pub failure: ::core::option::Option<::prost::alloc::string::String>,
-}
-/// The progress of a running cleanup.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Cleanup {
-    /// fencing token
-    #[prost(uint64, tag = "1")]
-    pub run: u64,
-    #[prost(uint64, tag = "2")]
-    pub last_step_at: u64,
-    #[prost(uint64, tag = "3")]
-    pub upstream: u64,
-    /// the last processed key of the index
-    #[prost(bytes = "vec", optional, tag = "4")]
-    pub after: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
-    #[prost(uint64, tag = "5")]
-    pub deleted_entries: u64,
-    #[prost(uint64, tag = "6")]
-    pub deleted_bytes: u64,
-    /// absent: the value of the policy
-    #[prost(uint64, optional, tag = "7")]
-    pub keep_seconds: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "4")]
+    pub unused_since: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BlobLocation {
@@ -441,9 +418,6 @@ pub struct ContentAccess {
     pub media_type: ::prost::alloc::string::String,
     #[prost(enumeration = "ContentKind", tag = "3")]
     pub kind: i32,
-    /// empty: not known
-    #[prost(bytes = "vec", tag = "4")]
-    pub sha1: ::prost::alloc::vec::Vec<u8>,
     #[prost(uint64, tag = "5")]
     pub created_at: u64,
     #[prost(uint64, tag = "6")]
@@ -513,12 +487,12 @@ pub struct Children {
     #[prost(bytes = "vec", repeated, tag = "1")]
     pub digests: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
-/// When an entry was last needed without being downloaded.
+/// When a cache entry was last used without being downloaded, such as a layer whose manifest was pulled.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EntryUse {
     #[prost(uint64, tag = "1")]
     pub at: u64,
-    /// that have used the entry
+    /// the groups that have used the entry
     #[prost(uint64, repeated, tag = "2")]
     pub groups: ::prost::alloc::vec::Vec<u64>,
 }
@@ -536,15 +510,15 @@ pub struct Purge {
     #[prost(uint64, tag = "2")]
     pub at: u64,
 }
-/// An entry in the index. The key contains the other fields.
+/// A row of the index of cache entries. The row's key identifies the entry.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Indexed {
     #[prost(enumeration = "ContentKind", tag = "1")]
     pub kind: i32,
-    /// in a manifest
+    /// number of descriptors, if the entry is a manifest
     #[prost(uint32, tag = "2")]
     pub descriptors: u32,
-    /// the group that it counts for, if not the upstream's
+    /// the group whose quota the entry counts against, if not the upstream's
     #[prost(uint64, optional, tag = "3")]
     pub other_group: ::core::option::Option<u64>,
 }
@@ -554,13 +528,13 @@ pub struct EntryCount {
     pub epoch: u64,
     #[prost(uint64, tag = "2")]
     pub entries: u64,
-    /// in their manifests
+    /// number of descriptors in all manifests
     #[prost(uint64, tag = "3")]
     pub descriptors: u64,
     #[prost(message, repeated, tag = "4")]
     pub other_groups: ::prost::alloc::vec::Vec<GroupEntries>,
 }
-/// The part of an upstream's entries that counts for a group that it is shared with.
+/// How much of a shared upstream's cache entries counts against the quota of one other group.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupEntries {
     #[prost(uint64, tag = "1")]
@@ -568,7 +542,7 @@ pub struct GroupEntries {
     #[prost(uint64, tag = "2")]
     pub weight: u64,
 }
-/// An object that a location names. The key contains digest and region.
+/// An object that currently stores a digest in a region. The row's key contains the digest and the region.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StoredObject {
     #[prost(uint64, tag = "1")]
@@ -577,10 +551,10 @@ pub struct StoredObject {
     pub kind: i32,
     #[prost(uint64, tag = "3")]
     pub last_used: u64,
-    /// in the eviction order
+    /// position in the eviction order, if the object was found protected
     #[prost(uint64, optional, tag = "4")]
     pub protected_position: ::core::option::Option<u64>,
-    /// whose part of the store it takes
+    /// the group whose share of the object store the object counts against
     #[prost(uint64, tag = "5")]
     pub group: u64,
     /// prefetched, and not requested by a client since
@@ -671,7 +645,7 @@ pub struct Step {
     #[prost(string, optional, tag = "4")]
     pub cause: ::core::option::Option<::prost::alloc::string::String>,
 }
-/// The space that the stories of one group, cause and outcome take.
+/// The bytes that the stories (records of failed and slow requests) with one group, cause and outcome take.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StorySpace {
     #[prost(uint64, tag = "1")]
@@ -680,7 +654,7 @@ pub struct StorySpace {
 /// The progress of the daily removal of obsolete rows.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SweepProgress {
-    /// on which it began; since 1970-01-01, UTC
+    /// the day on which the sweep began; days since 1970-01-01, UTC
     #[prost(uint32, tag = "1")]
     pub day: u32,
     /// the id of the table that is being examined; 0 after the last one
@@ -689,7 +663,7 @@ pub struct SweepProgress {
     /// the last key of that table that was examined
     #[prost(bytes = "vec", optional, tag = "3")]
     pub after: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
-    /// the day of the confirmed time with which it began
+    /// the day on which the sweep began, as confirmed by another machine's clock
     #[prost(uint32, tag = "4")]
     pub confirmed_day: u32,
 }
@@ -949,7 +923,7 @@ pub struct Counts {
     /// Bytes of manifests and blobs that upstreams sent.
     #[prost(uint64, tag = "6")]
     pub downloaded_bytes: u64,
-    /// How long the gateway waited for these bytes and their response headers.
+    /// How long the gateway waited for `downloaded_bytes` and their response headers, in microseconds.
     #[prost(uint64, tag = "7")]
     pub download_micros: u64,
     /// Requests for manifests, blobs and lists. Sign-ins and redirects are part of their request.
@@ -977,8 +951,9 @@ pub struct Counts {
 /// The value of a row of the table `statistics by half hour`: the half hours of one day.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HalfHourCounts {
-    /// For each half hour with counts, in ascending order: its index in the day, a bit mask, and the counts that are not zero. Bit 0
-    /// stands for field 1 of Counts. A query decodes some 400,000 half hours, and one packed list is faster than as many messages.
+    /// For each half hour with counts, in ascending order: its index in the day, a bit mask, and the counts that are not
+    /// zero. Bit 0 stands for field 1 of Counts. A query decodes some 400,000 half hours, and one packed list is faster
+    /// than as many messages.
     #[prost(uint64, repeated, tag = "1")]
     pub numbers: ::prost::alloc::vec::Vec<u64>,
 }
@@ -988,8 +963,8 @@ pub struct RowCount {
     #[prost(uint64, tag = "1")]
     pub rows: u64,
 }
-/// Counts, and what they are about. A label is absent or empty if the series does not have it, if a query has summed over it, or
-/// if the day had no room for a row with it.
+/// Counts with their labels. A label is absent or empty if the series does not have it, if a query has summed over it,
+/// or if the day's limit on rows was reached.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StatisticsRow {
     /// The start of the period.
@@ -1002,18 +977,18 @@ pub struct StatisticsRow {
     pub group: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "4")]
     pub registry: ::core::option::Option<u64>,
-    /// Also absent for a request that failed before an upstream delivered anything.
+    /// Besides the general cases, this label is absent for a request that failed before an upstream delivered anything.
     #[prost(uint64, optional, tag = "5")]
     pub upstream: ::core::option::Option<u64>,
     #[prost(string, tag = "6")]
     pub repository: ::prost::alloc::string::String,
-    /// Also empty for blobs, and for pulls by digest.
+    /// Besides the general cases, this label is empty for blobs, and for pulls by digest.
     #[prost(string, tag = "7")]
     pub tag: ::prost::alloc::string::String,
     /// `token:ci`, `job:group/project`, `anonymous` or `background`.
     #[prost(string, tag = "8")]
     pub account: ::prost::alloc::string::String,
-    /// The text of a rule, which stays the same when the rule moves.
+    /// The text of a rule. It is used instead of the rule's position, which changes when rules are reordered.
     #[prost(string, tag = "9")]
     pub rule: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "10")]
@@ -1030,7 +1005,7 @@ pub struct RecordStatistics {
 pub struct StatisticsQuery {
     #[prost(uint64, tag = "1")]
     pub from: u64,
-    /// Exclusive.
+    /// The end of the time span, exclusive.
     #[prost(uint64, tag = "2")]
     pub to: u64,
     #[prost(enumeration = "Series", tag = "3")]
@@ -1046,17 +1021,14 @@ pub struct StatisticsQuery {
     /// The text of an `ImageFilter`.
     #[prost(string, optional, tag = "8")]
     pub image: ::core::option::Option<::prost::alloc::string::String>,
-    /// Leaves out sums without faults or paused requests.
-    #[prost(bool, tag = "9")]
-    pub only_faults: bool,
-    /// Each `by_` field keeps a label, so that its values have separate sums. Rules always have.
+    /// Each `by_` field groups the sums by a label, like `GROUP BY` in SQL. Sums are always grouped by rule.
     #[prost(bool, tag = "10")]
     pub by_group: bool,
     #[prost(bool, tag = "11")]
     pub by_registry: bool,
     #[prost(bool, tag = "12")]
     pub by_upstream: bool,
-    /// By repository and tag.
+    /// Groups the sums by repository and tag.
     #[prost(bool, tag = "13")]
     pub by_image: bool,
     #[prost(bool, tag = "14")]
@@ -1096,7 +1068,8 @@ pub enum Series {
     Rules = 2,
     /// What clients were served, by repository, tag and account.
     Images = 3,
-    /// `refused_pulls` by repository, tag and account. Clients can invent these names, so they take no rows from served images.
+    /// `refused_pulls` by repository, tag and account. This is a separate series because clients can invent any number of
+    /// names, which must not use up the rows for served images.
     RefusedImages = 4,
 }
 impl Series {
@@ -1161,18 +1134,18 @@ impl Resolution {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Proposal {
-    /// the proposing node's clock; apply uses max(state.now, at)
+    /// the proposing node's clock; the state machine ignores small steps back in time
     #[prost(uint64, tag = "1")]
     pub at: u64,
     /// absent: no limit
     #[prost(message, optional, tag = "56")]
     pub quota: ::core::option::Option<ConfigurationQuota>,
-    /// Whether the command may let clients without a token pull from an upstream of another group. Only with `quota`.
+    /// Whether the command may let anonymous clients pull from an upstream of another group. Only read if `quota` is set.
     #[prost(bool, tag = "57")]
     pub open_shared_upstreams: bool,
     #[prost(
         oneof = "proposal::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58"
     )]
     pub command: ::core::option::Option<proposal::Command>,
 }
@@ -1229,9 +1202,7 @@ pub mod proposal {
         #[prost(message, tag = "25")]
         DeleteCleanupPolicy(super::DeleteCleanupPolicy),
         #[prost(message, tag = "26")]
-        BeginCleanup(super::BeginCleanup),
-        #[prost(message, tag = "27")]
-        EndCleanup(super::EndCleanup),
+        EvictUnused(super::EvictUnused),
         #[prost(message, tag = "28")]
         CreateToken(super::CreateToken),
         #[prost(message, tag = "29")]
@@ -1315,7 +1286,7 @@ pub struct RecordStories {
     #[prost(message, repeated, tag = "1")]
     pub stories: ::prost::alloc::vec::Vec<Story>,
 }
-/// A session of the web interface.
+/// Identifies a session of the web interface, to end it or to ask whether it was ended.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SignOut {
     #[prost(string, tag = "1")]
@@ -1377,7 +1348,7 @@ pub struct UpdateRegistry {
     pub anonymous_pull: ::core::option::Option<bool>,
     #[prost(message, optional, tag = "5")]
     pub warm_up: ::core::option::Option<NewWarmUp>,
-    /// empty: it follows from the name
+    /// empty: the prefix is derived from the name
     #[prost(string, optional, tag = "6")]
     pub prefix: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bool, optional, tag = "7")]
@@ -1589,14 +1560,15 @@ pub struct ResealSigningKey {
     #[prost(message, optional, tag = "2")]
     pub sealed: ::core::option::Option<SealedSecret>,
 }
-/// The same password, sealed with another key. The cache stays valid.
+/// Replaces the stored password of an upstream with the same password, encrypted under another key. The upstream's cache
+/// stays valid.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ResealCredentials {
     #[prost(uint64, tag = "1")]
     pub upstream: u64,
     #[prost(message, optional, tag = "2")]
     pub password: ::core::option::Option<SealedSecret>,
-    /// identifies user name and password under that key
+    /// keyed hash of user name and password, under the new key
     #[prost(bytes = "vec", tag = "3")]
     pub id: ::prost::alloc::vec::Vec<u8>,
     /// milliseconds since 1970
@@ -1671,39 +1643,32 @@ pub struct DeleteCleanupPolicy {
     #[prost(uint64, tag = "1")]
     pub group: u64,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct BeginCleanup {
-    #[prost(uint64, tag = "1")]
-    pub group: u64,
-    /// absent: the value of the policy
-    #[prost(uint64, optional, tag = "2")]
-    pub keep_seconds: ::core::option::Option<u64>,
-}
+/// The next step of an eviction by the age limit of a group.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct EndCleanup {
-    #[prost(uint64, tag = "1")]
-    pub group: u64,
+pub struct EvictUnused {
+    #[prost(string, tag = "1")]
+    pub region: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
-    pub deleted_entries: u64,
-    #[prost(uint64, tag = "3")]
-    pub deleted_bytes: u64,
-    #[prost(string, optional, tag = "4")]
-    pub failure: ::core::option::Option<::prost::alloc::string::String>,
-    /// fencing token
-    #[prost(uint64, tag = "5")]
-    pub run: u64,
+    pub group: u64,
+    /// as in EvictObjects
+    #[prost(string, repeated, tag = "3")]
+    pub protected: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// the current time, as other machines have confirmed it
+    #[prost(uint64, tag = "4")]
+    pub confirmed: u64,
 }
-/// The next step of a cleanup.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+/// The next step of reducing a group to its quota of cache entries.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DropUnused {
     #[prost(uint64, tag = "1")]
     pub group: u64,
-    /// fencing token
     #[prost(uint64, tag = "2")]
-    pub run: u64,
-    /// a time that other machines have confirmed
+    pub upstream: u64,
     #[prost(uint64, tag = "3")]
-    pub confirmed: u64,
+    pub unused_since: u64,
+    /// the last key of the index that the step before has examined
+    #[prost(bytes = "vec", optional, tag = "4")]
+    pub after: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpenSession {
@@ -1786,18 +1751,15 @@ pub struct FetchedContent {
     pub media_type: ::prost::alloc::string::String,
     #[prost(enumeration = "ContentKind", tag = "6")]
     pub kind: i32,
-    /// empty: not computed
-    #[prost(bytes = "vec", tag = "7")]
-    pub sha1: ::prost::alloc::vec::Vec<u8>,
     #[prost(message, repeated, tag = "8")]
     pub children: ::prost::alloc::vec::Vec<Descriptor>,
-    /// object token
+    /// fencing token of the missing or damaged object that this one replaces
     #[prost(uint64, optional, tag = "9")]
     pub unreadable: ::core::option::Option<u64>,
     /// copied from another region: content access was recorded before
     #[prost(bool, tag = "10")]
     pub copied: bool,
-    /// whose part of the store it takes
+    /// the group whose share of the object store the object counts against
     #[prost(uint64, tag = "11")]
     pub group: u64,
     /// no client has requested it
@@ -1811,7 +1773,8 @@ pub struct Names {
     pub digest: ::prost::alloc::vec::Vec<u8>,
     #[prost(string, optional, tag = "2")]
     pub upstream_etag: ::core::option::Option<::prost::alloc::string::String>,
-    /// 0 if the client named the upstream. Then no route is recorded.
+    /// The virtual registry for which the upstream is recorded as the tag's source. 0 if the client named the upstream
+    /// itself.
     #[prost(uint64, tag = "3")]
     pub registry: u64,
     #[prost(uint64, repeated, tag = "4")]
@@ -1821,7 +1784,7 @@ pub struct Names {
     /// time from the answer to the command
     #[prost(uint64, tag = "6")]
     pub age_ms: u64,
-    /// that pulls
+    /// the group of the client that pulls
     #[prost(uint64, tag = "7")]
     pub group: u64,
 }
@@ -1830,7 +1793,7 @@ pub struct NotHere {
     /// the upstream denies access: no cached copy is served
     #[prost(bool, tag = "1")]
     pub forbidden: bool,
-    /// The registry whose route was rechecked; 0 otherwise.
+    /// The virtual registry that gets the tag from a later upstream, and has asked this one again. 0 otherwise.
     #[prost(uint64, tag = "2")]
     pub registry: u64,
 }
@@ -1873,7 +1836,7 @@ pub struct RecordAccess {
     pub media_type: ::prost::alloc::string::String,
     #[prost(enumeration = "ContentKind", tag = "6")]
     pub kind: i32,
-    /// that pulls
+    /// the group of the client that pulls
     #[prost(uint64, tag = "7")]
     pub group: u64,
 }
@@ -1885,7 +1848,7 @@ pub struct Touch {
     pub downloads: u64,
     #[prost(uint64, tag = "3")]
     pub downloaded_at: u64,
-    /// that used it
+    /// the group whose clients used the entry
     #[prost(uint64, tag = "4")]
     pub group: u64,
 }
@@ -1896,7 +1859,7 @@ pub struct RecordUsage {
     #[prost(string, tag = "2")]
     pub region: ::prost::alloc::string::String,
 }
-/// Retires the objects of a region that were not used for longest, until the others take at most `live_bytes`.
+/// Marks the least recently used objects of a region for deletion, until the others take at most `live_bytes`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EvictObjects {
     #[prost(string, tag = "1")]
@@ -1906,12 +1869,9 @@ pub struct EvictObjects {
     /// Images that are kept: `repository` or `repository:tag`, with `*`, after `group <path>` or `upstream <name>`.
     #[prost(string, repeated, tag = "3")]
     pub protected: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// digests; empty: all objects
-    #[prost(bytes = "vec", repeated, tag = "4")]
-    pub selected: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
     #[prost(bool, tag = "5")]
     pub forget_protected: bool,
-    /// What the groups divide.
+    /// The capacity that is divided among the groups. A group's protected images are kept only within its share.
     #[prost(uint64, tag = "6")]
     pub divided_bytes: u64,
 }
@@ -1924,7 +1884,7 @@ pub struct Object {
     #[prost(uint64, tag = "3")]
     pub size: u64,
 }
-/// Retires objects that no location names.
+/// Marks objects for deletion that are in the object store, but that no record in the metadata refers to.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RetireObjects {
     #[prost(string, tag = "1")]
@@ -1941,7 +1901,7 @@ pub struct RetiredRef {
     #[prost(uint64, tag = "3")]
     pub token: u64,
 }
-/// The objects were deleted from the store.
+/// Removes the rows of objects that were marked for deletion, and have now been deleted from the object store.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ForgetRetired {
     #[prost(string, tag = "1")]
@@ -1949,17 +1909,17 @@ pub struct ForgetRetired {
     #[prost(message, repeated, tag = "2")]
     pub objects: ::prost::alloc::vec::Vec<RetiredRef>,
 }
-/// Removes the next entries that a purge, a change or a deletion of their upstream invalidated.
+/// Removes the next batch of cache entries that are invalid because their upstream was purged, changed or deleted.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DropInvalidated {}
 /// The next step of the daily removal of obsolete rows.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Sweep {
-    /// a time that other machines have confirmed; zero if there is none
+    /// the current time, as confirmed by another machine's clock; zero if there is none
     #[prost(uint64, tag = "1")]
     pub confirmed: u64,
 }
-/// Records that a registry serves a tag that was fetched for another one.
+/// Records which upstream serves a tag in a virtual registry, when the tag was cached through another registry.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RecordRoute {
     #[prost(uint64, tag = "1")]
@@ -1977,7 +1937,7 @@ pub struct ReadRequest {
     pub consistency: i32,
     #[prost(
         oneof = "read_request::Query",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 18, 19"
     )]
     pub query: ::core::option::Option<read_request::Query>,
 }
@@ -2015,8 +1975,6 @@ pub mod read_request {
         Objects(super::ObjectsQuery),
         #[prost(message, tag = "16")]
         UnknownObjects(super::ObjectKeys),
-        #[prost(message, tag = "17")]
-        Preview(super::PreviewQuery),
         #[prost(message, tag = "18")]
         Stories(super::StoryQuery),
         #[prost(message, tag = "19")]
@@ -2067,7 +2025,7 @@ pub struct AllQuery {}
 pub struct QueryResponse {
     #[prost(
         oneof = "query_response::Response",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 17, 18"
     )]
     pub response: ::core::option::Option<query_response::Response>,
 }
@@ -2105,8 +2063,6 @@ pub mod query_response {
         Objects(super::ObjectsPage),
         #[prost(message, tag = "15")]
         UnknownObjects(super::ObjectKeys),
-        #[prost(message, tag = "16")]
-        Preview(super::Preview),
         #[prost(message, tag = "17")]
         Stories(super::FoundStories),
         #[prost(message, tag = "18")]
@@ -2243,7 +2199,8 @@ pub struct ContentView {
     #[prost(message, repeated, tag = "4")]
     pub elsewhere: ::prost::alloc::vec::Vec<RemoteLocation>,
 }
-/// The space of a region's store, and its retired objects after a revision.
+/// Asks for the space that a region's object store takes, and for the objects that were marked for deletion after a
+/// revision.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StorageQuery {
     #[prost(string, tag = "1")]
@@ -2270,7 +2227,7 @@ pub struct Retired {
     pub size: u64,
     #[prost(uint64, tag = "5")]
     pub retired_at: u64,
-    /// recorded after it was retired
+    /// recorded as stored again after it was marked for deletion, so it must be kept
     #[prost(bool, tag = "6")]
     pub is_live: bool,
 }
@@ -2311,56 +2268,18 @@ pub struct ObjectReference {
     pub upstream: u64,
     #[prost(string, tag = "2")]
     pub repository: ::prost::alloc::string::String,
-    /// by this repository; zero: not requested
+    /// last use by this repository; zero unless the query set `with_last_use`
     #[prost(uint64, tag = "3")]
     pub last_used: u64,
 }
-/// Objects of a region's store. In a response, those that no location names.
+/// Objects in a region's object store. A response lists those of the queried objects that the metadata does not refer
+/// to.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ObjectKeys {
     #[prost(string, tag = "1")]
     pub region: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
     pub objects: ::prost::alloc::vec::Vec<Object>,
-}
-/// What a deletion at this time would remove.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct PreviewQuery {
-    #[prost(uint64, tag = "1")]
-    pub at: u64,
-    #[prost(message, optional, tag = "2")]
-    pub cleanup: ::core::option::Option<CleanupPreview>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CleanupPreview {
-    #[prost(uint64, tag = "1")]
-    pub group: u64,
-    #[prost(uint64, tag = "2")]
-    pub keep_ms: u64,
-    #[prost(string, tag = "3")]
-    pub region: ::prost::alloc::string::String,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Preview {
-    #[prost(uint64, tag = "1")]
-    pub entries: u64,
-    #[prost(uint64, tag = "2")]
-    pub objects: u64,
-    #[prost(uint64, tag = "3")]
-    pub bytes: u64,
-    #[prost(message, repeated, tag = "4")]
-    pub images: ::prost::alloc::vec::Vec<PreviewedImage>,
-    #[prost(bool, tag = "5")]
-    pub is_complete: bool,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct PreviewedImage {
-    #[prost(uint64, tag = "1")]
-    pub upstream: u64,
-    #[prost(string, tag = "2")]
-    pub repository: ::prost::alloc::string::String,
-    #[prost(uint64, tag = "3")]
-    pub bytes: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UsageView {
@@ -2544,7 +2463,7 @@ pub mod outcome {
         #[prost(uint64, tag = "13")]
         ClaimRulePut(u64),
         #[prost(message, tag = "14")]
-        Cleaned(super::CleanupProgress),
+        UnusedDropped(super::UnusedDropped),
         #[prost(message, tag = "15")]
         Evicted(super::Evicted),
         #[prost(message, tag = "16")]
@@ -2605,17 +2524,11 @@ pub struct UpstreamCreated {
     #[prost(uint32, tag = "3")]
     pub position: u32,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CleanupProgress {
-    /// fencing token
-    #[prost(uint64, tag = "1")]
-    pub run: u64,
-    #[prost(uint64, tag = "2")]
-    pub deleted_entries: u64,
-    #[prost(uint64, tag = "3")]
-    pub deleted_bytes: u64,
-    #[prost(bool, tag = "4")]
-    pub is_complete: bool,
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnusedDropped {
+    /// absent: all entries were examined
+    #[prost(bytes = "vec", optional, tag = "1")]
+    pub next: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Linked {
@@ -2633,7 +2546,7 @@ pub struct Acquired {
 pub mod acquired {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Answer {
-        /// the token
+        /// the fencing token of the new lease
         #[prost(uint64, tag = "1")]
         Granted(u64),
         #[prost(message, tag = "2")]
@@ -2846,7 +2759,7 @@ pub struct Report {
     pub requests: u64,
     #[prost(message, repeated, tag = "4")]
     pub circuits: ::prost::alloc::vec::Vec<SourceStatus>,
-    /// Objects that were retired up to this revision are not read by this gateway, except for `read_objects`.
+    /// The gateway reads no object that was marked for deletion up to this revision, except those in `read_objects`.
     #[prost(uint64, tag = "5")]
     pub released: u64,
     #[prost(message, repeated, tag = "6")]
@@ -2854,20 +2767,21 @@ pub struct Report {
     /// milliseconds since 1970; absent without TLS
     #[prost(uint64, optional, tag = "7")]
     pub certificate_expires_at: ::core::option::Option<u64>,
-    /// what the clock of its machine shows
+    /// the gateway's wall-clock time
     #[prost(uint64, tag = "8")]
     pub time: u64,
     /// named by a manifest, and just found missing at its upstream
     #[prost(message, repeated, tag = "9")]
     pub deleted_content: ::prost::alloc::vec::Vec<EntryRef>,
-    /// what its disk tier takes
+    /// size of the gateway's local disk cache
     #[prost(uint64, tag = "10")]
     pub disk_bytes: u64,
     /// absent without a disk tier
     #[prost(uint64, optional, tag = "11")]
     pub disk_limit_bytes: ::core::option::Option<u64>,
 }
-/// The rate limits of a source for one group. Durations instead of points in time, because clocks differ.
+/// The rate limits and failures of a source (a registry with one set of credentials) for one group. It has durations
+/// instead of points in time, because clocks differ.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SourceStatus {
     /// URL of the registry: scheme, host, port, and the path before /v2
@@ -2896,7 +2810,7 @@ pub struct SourceStatus {
     #[prost(message, optional, tag = "10")]
     pub failure: ::core::option::Option<SourceFailure>,
 }
-/// The last request of a gateway to the source failed, or its last sign-in.
+/// A failure of a gateway's last request to an upstream registry, or of its last sign-in there.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SourceFailure {
     #[prost(string, tag = "1")]
@@ -2908,7 +2822,7 @@ pub struct SourceFailure {
     #[prost(bool, tag = "4")]
     pub refuses_credentials: bool,
 }
-/// The source asked for a pause.
+/// A pause that an upstream registry has asked for.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RetryAfter {
     #[prost(uint64, tag = "1")]
@@ -2962,7 +2876,7 @@ pub struct FleetMember {
     pub version: ::prost::alloc::string::String,
     #[prost(uint64, tag = "6")]
     pub opened_at: u64,
-    /// without circuits and failed pulls; absent until the first report
+    /// without `circuits`; absent until the first report
     #[prost(message, optional, tag = "7")]
     pub report: ::core::option::Option<Report>,
     #[prost(uint64, tag = "8")]
@@ -3110,7 +3024,7 @@ pub mod meta_client {
                 .insert(GrpcMethod::new("roadstead.meta.v1.Meta", "Read"));
             self.inner.unary(req, path, codec).await
         }
-        /// `at` is ignored: the member that proposes sets it.
+        /// Applies a command. `Proposal.at` is ignored: the raft member that proposes the command sets the time.
         pub async fn propose(
             &mut self,
             request: impl tonic::IntoRequest<super::Proposal>,
@@ -3132,7 +3046,8 @@ pub mod meta_client {
                 .insert(GrpcMethod::new("roadstead.meta.v1.Meta", "Propose"));
             self.inner.unary(req, path, codec).await
         }
-        /// Ends with a status. If nothing arrives for three heartbeats, the connection is broken.
+        /// Streams the changes of the metadata, with heartbeats in between. The stream ends only with an error status. A
+        /// client treats the connection as broken if nothing arrives for several heartbeats.
         pub async fn watch(
             &mut self,
             request: impl tonic::IntoRequest<super::WatchRequest>,
@@ -3176,7 +3091,7 @@ pub mod meta_server {
             &self,
             request: tonic::Request<super::ReadRequest>,
         ) -> std::result::Result<tonic::Response<super::QueryResponse>, tonic::Status>;
-        /// `at` is ignored: the member that proposes sets it.
+        /// Applies a command. `Proposal.at` is ignored: the raft member that proposes the command sets the time.
         async fn propose(
             &self,
             request: tonic::Request<super::Proposal>,
@@ -3187,7 +3102,8 @@ pub mod meta_server {
             >
             + std::marker::Send
             + 'static;
-        /// Ends with a status. If nothing arrives for three heartbeats, the connection is broken.
+        /// Streams the changes of the metadata, with heartbeats in between. The stream ends only with an error status. A
+        /// client treats the connection as broken if nothing arrives for several heartbeats.
         async fn watch(
             &self,
             request: tonic::Request<super::WatchRequest>,
@@ -3523,7 +3439,7 @@ pub mod leases_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Only the leader serves it.
+        /// Keeps a gateway's session alive, and returns the state of all gateways. Only the raft leader serves this call.
         pub async fn keep_alive(
             &mut self,
             request: impl tonic::IntoRequest<super::KeepAliveRequest>,
@@ -3585,7 +3501,7 @@ pub mod leases_server {
     /// Generated trait containing gRPC methods that should be implemented for use with LeasesServer.
     #[async_trait]
     pub trait Leases: std::marker::Send + std::marker::Sync + 'static {
-        /// Only the leader serves it.
+        /// Keeps a gateway's session alive, and returns the state of all gateways. Only the raft leader serves this call.
         async fn keep_alive(
             &self,
             request: tonic::Request<super::KeepAliveRequest>,

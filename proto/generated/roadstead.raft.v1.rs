@@ -61,7 +61,8 @@ pub struct VoteRequest {
     pub vote: ::core::option::Option<Vote>,
     #[prost(message, optional, tag = "3")]
     pub last_log: ::core::option::Option<LogId>,
-    /// The vote of the leader that started this election itself. The lease of that leader does not prevent it.
+    /// Set if the leader has started this election to transfer its leadership: that leader's vote. The leader's lease then
+    /// does not block the election.
     #[prost(message, optional, tag = "4")]
     pub transfer_from: ::core::option::Option<Vote>,
 }
@@ -85,11 +86,11 @@ pub struct TransferLeaderRequest {
     pub leader: ::core::option::Option<Vote>,
     #[prost(uint64, tag = "3")]
     pub next: u64,
-    /// the next leader must have it
+    /// the next leader must have this log entry
     #[prost(message, optional, tag = "4")]
     pub last_log: ::core::option::Option<LogId>,
 }
-/// Accepted if there is no refusal.
+/// The transfer is accepted if `refusal` is not set.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferLeaderResponse {
     #[prost(oneof = "transfer_leader_response::Refusal", tags = "1, 2")]
@@ -131,10 +132,10 @@ pub struct SnapshotResponse {
 pub struct JoinRequest {
     #[prost(message, optional, tag = "1")]
     pub envelope: ::core::option::Option<Envelope>,
-    /// the address by which the group reaches it; may be empty
+    /// the address by which the group reaches the joining node; may be empty
     #[prost(string, tag = "2")]
     pub address: ::prost::alloc::string::String,
-    /// index of the committed membership, which does not have the node
+    /// log index of the committed membership that does not yet contain the joining node
     #[prost(uint64, tag = "3")]
     pub joins_after: u64,
 }
@@ -155,12 +156,12 @@ pub struct GreetRequest {
 pub struct GreetResponse {
     #[prost(bool, tag = "1")]
     pub is_member: bool,
-    /// the log entry of that membership
+    /// the log entry of the membership that `is_member` refers to
     #[prost(message, optional, tag = "2")]
     pub membership: ::core::option::Option<LogId>,
-    /// If the address differs from the known one:
+    /// `found` and `refusal` are set only if the reported address differs from the one that the group has.
     ///
-    /// the caller was reached there
+    /// the caller was reached at the reported address
     #[prost(bool, tag = "3")]
     pub found: bool,
     /// the reason if the address is not accepted
@@ -177,7 +178,7 @@ pub struct LogId {
     #[prost(uint64, tag = "3")]
     pub index: u64,
 }
-/// The vote of this member, and whether a quorum gave the same.
+/// A raft vote: the term, the node that was voted for, and whether a quorum has granted the vote.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Vote {
     #[prost(uint64, tag = "1")]
@@ -264,7 +265,7 @@ pub struct SnapshotRow {
 pub struct SnapshotTrailer {
     #[prost(uint64, tag = "1")]
     pub rows: u64,
-    /// of the file before this record
+    /// hash of the file before this record
     #[prost(bytes = "vec", tag = "2")]
     pub sha256: ::prost::alloc::vec::Vec<u8>,
 }
@@ -288,7 +289,7 @@ pub mod snapshot_record {
 /// Identifies the node that a data directory belongs to.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeMarker {
-    /// of the directory as a whole
+    /// format version of the whole directory
     #[prost(uint32, tag = "1")]
     pub format: u32,
     /// empty while the node belongs to no group
@@ -317,8 +318,8 @@ pub mod raft_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Calls between members. Every request names its group and its recipient, because an address may have been reassigned to
-    /// another node or to a node of another group.
+    /// Calls between members. Every request names its group and its recipient, because an address may have been reassigned
+    /// to another node or to a node of another group.
     #[derive(Debug, Clone)]
     pub struct RaftClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -475,7 +476,7 @@ pub mod raft_client {
                 .insert(GrpcMethod::new("roadstead.raft.v1.Raft", "TransferLeader"));
             self.inner.unary(req, path, codec).await
         }
-        /// A whole snapshot in pieces. The first one contains envelope and vote.
+        /// Sends a whole snapshot in pieces. The first piece contains the envelope and the vote.
         pub async fn snapshot(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::SnapshotPiece>,
@@ -579,7 +580,7 @@ pub mod raft_server {
             tonic::Response<super::TransferLeaderResponse>,
             tonic::Status,
         >;
-        /// A whole snapshot in pieces. The first one contains envelope and vote.
+        /// Sends a whole snapshot in pieces. The first piece contains the envelope and the vote.
         async fn snapshot(
             &self,
             request: tonic::Request<tonic::Streaming<super::SnapshotPiece>>,
@@ -599,8 +600,8 @@ pub mod raft_server {
             request: tonic::Request<super::GreetRequest>,
         ) -> std::result::Result<tonic::Response<super::GreetResponse>, tonic::Status>;
     }
-    /// Calls between members. Every request names its group and its recipient, because an address may have been reassigned to
-    /// another node or to a node of another group.
+    /// Calls between members. Every request names its group and its recipient, because an address may have been reassigned
+    /// to another node or to a node of another group.
     #[derive(Debug)]
     pub struct RaftServer<T> {
         inner: Arc<T>,

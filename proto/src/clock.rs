@@ -38,16 +38,17 @@ impl<C: Clock + ?Sized> Clock for Arc<C> {
     }
 }
 
-/// What the clock of another machine showed. It is continued with the monotonic clock, so that a jump of the local clock does not change it.
+/// A time that was received from another machine. The local monotonic clock advances it, so that a jump of the local
+/// wall clock does not affect it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClockReading {
     pub shown: Timestamp,
-    /// When it arrived.
+    /// When the reading was received.
     pub at: Monotonic,
 }
 
 impl ClockReading {
-    /// What that clock shows at `now`.
+    /// The estimated time on the other machine's clock at `now`.
     pub fn continued(&self, now: Monotonic) -> Timestamp {
         self.shown.after(now.since(self.at))
     }
@@ -64,7 +65,8 @@ mod for_tests {
 
     use super::{Clock, Monotonic, Timestamp};
 
-    /// Follows the clock of tokio, which a test may pause. [`super::SystemClock`] would keep the real time.
+    /// A clock that follows tokio's time, which a test can pause and advance. [`super::SystemClock`] ignores such a
+    /// pause.
     #[derive(Debug)]
     pub struct RuntimeClock {
         start: Timestamp,
@@ -87,7 +89,7 @@ mod for_tests {
         }
     }
 
-    /// A clock that tests advance manually, and can set wrong.
+    /// A clock that tests advance manually. Its wall-clock time can also be made to jump.
     #[derive(Debug)]
     pub struct ManualClock {
         start: Timestamp,
@@ -102,7 +104,7 @@ mod for_tests {
 
         /// Lets time pass.
         pub fn advance(&self, by: Duration) {
-            self.elapsed_ms.fetch_add(u64::try_from(by.as_millis()).unwrap_or(u64::MAX), SeqCst);
+            self.elapsed_ms.fetch_add(crate::time::millis(by), SeqCst);
         }
 
         /// Makes the wall clock jump to `shown`. No time passes.
@@ -110,7 +112,7 @@ mod for_tests {
             self.ahead_ms.store(shown.0.wrapping_sub(self.right_time().0).cast_signed(), SeqCst);
         }
 
-        /// The time without any jump, as other machines have it.
+        /// The correct time, as other machines have it: jumps made by `set` do not affect it.
         pub fn right_time(&self) -> Timestamp {
             Timestamp(self.start.0.saturating_add(self.elapsed_ms.load(SeqCst)))
         }

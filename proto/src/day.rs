@@ -53,7 +53,7 @@ impl FromStr for Day {
 
     fn from_str(text: &str) -> Result<Self, DayError> {
         let date: NaiveDate = text.parse().map_err(|_| DayError)?;
-        // The library also accepts signs, spaces and fewer digits.
+        // chrono also accepts signs, spaces and fewer digits. Only the exact form is allowed here.
         let is_exact = text.len() == "2026-11-27".len() && date.to_string() == text;
         u32::try_from(date.to_epoch_days()).ok().filter(|_| is_exact).map(Self).ok_or(DayError)
     }

@@ -1,4 +1,5 @@
-//! Revisions and epochs, which identify outdated results, and fencing tokens, which identify former leaseholders.
+//! Counters derived from the raft log index. Revisions and epochs detect results that a cache invalidation has
+//! outdated. Fencing tokens detect writes of a gateway that has lost its download lease.
 
 use std::fmt;
 
@@ -6,12 +7,13 @@ use std::fmt;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Revision(pub u64);
 
-/// The revision at which something last became invalid as a whole.
+/// The revision (raft log index) at which cached data was last invalidated as a whole.
 ///
-/// An upstream's epoch is raised by a purge of its cache and by a change of its URL or user name. An entry's epoch is raised by
-/// a purge of the entry. A command that records the result of a download carries the revision at which the download began. It is
-/// discarded if an epoch that it touches is later, so that a purge also covers content that was being downloaded. Revisions and
-/// epochs are indexes of the same log, and can be compared directly.
+/// An upstream's epoch is raised by a purge of its cache, and by a change of its URL or user name. An entry's epoch is
+/// raised by a purge of the entry.
+///
+/// A command that records a download carries the revision at which the download began. The result is discarded if the
+/// epoch of its upstream or entry is later. So a purge also covers content that was still being downloaded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Epoch(pub u64);
 
@@ -21,17 +23,18 @@ impl From<Revision> for Epoch {
     }
 }
 
-/// Identifies one grant of a lease. Fencing tokens strictly increase over the cluster's history (each is the revision of its
-/// grant), so a former holder of a lease is always recognised.
+/// Identifies one grant of a lease. Fencing tokens strictly increase over the cluster's history (each is the revision
+/// of its grant), so a former holder of a lease is always recognised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FencingToken(pub u64);
 
-/// Fencing tokens from here on are provisional: no lease was granted under them.
+/// Fencing tokens with this bit set are provisional. A gateway makes them up while the metadata nodes are unavailable,
+/// so they belong to no granted lease.
 const PROVISIONAL: u64 = 1 << 63;
 
 impl FencingToken {
-    /// Names an object that is written while no leases can be granted. It never equals a granted token, because revisions stay
-    /// below. `random` distinguishes concurrent writers.
+    /// A token for naming an object that is written while the metadata cannot grant leases. It never equals a granted
+    /// token, because those are revisions, which stay below 2^63. `random` distinguishes concurrent writers.
     pub fn provisional(random: u64) -> Self {
         Self(PROVISIONAL | random)
     }

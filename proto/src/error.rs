@@ -1,4 +1,4 @@
-//! The closed set of error codes that callers decide by. Only this module decides what may be retried.
+//! The error codes by which callers decide how to react. Only this module decides which errors may be retried.
 
 /// The kind of an error, as far as a caller needs it to react.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -11,7 +11,8 @@ pub enum ErrorCode {
     Unauthenticated,
     /// The client lacks the permission.
     PermissionDenied,
-    /// The current state does not allow it: a conflict, an outdated token, or an earlier epoch.
+    /// The current state does not allow the request. Examples are a conflict, a lease that is no longer held, and a
+    /// cache that was invalidated meanwhile.
     FailedPrecondition,
     /// A limit was reached.
     ResourceExhausted,
@@ -19,7 +20,8 @@ pub enum ErrorCode {
     Unavailable,
     /// The server did not respond in time. The outcome of a write is unknown.
     DeadlineExceeded,
-    /// This member cannot serve the request, but another may: it is not the leader, or not up to date. Nothing was done.
+    /// This raft member cannot serve the request, because it is not the leader or not up to date. Nothing was done, and
+    /// another member may succeed.
     NotLeader,
     /// Stored data is damaged.
     DataLoss,

@@ -1,13 +1,14 @@
 //! The one version of everything that is stored: the files of a node, snapshots, and the names of objects in a bucket.
 
-/// The version that this release writes and reads. It rises with each change that the release before cannot read.
+/// The format version that this release writes and reads. Raise it with every change that the previous release cannot
+/// read.
 pub const FORMAT_VERSION: u32 = 2;
 
 /// Stored data has another version than [`FORMAT_VERSION`]. It is refused before anything is written to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("it has format {found}, and this release reads only format {FORMAT_VERSION}; nothing in it was changed. {}", self.advice())]
 pub struct OtherFormat {
-    /// The version of the data.
+    /// The format version that the stored data has.
     pub found: u32,
 }
 

@@ -1,7 +1,7 @@
-//! Blocking work outside the async threads: files, fsync, hashing.
+//! Runs blocking work outside the async threads: files, fsync, hashing.
 //!
-//! All blocking work of Roadstead goes through this module, so that a simulation can replace the thread pool. Threads finish in
-//! an unpredictable order, and simulated runs would not be reproducible.
+//! All blocking work of Roadstead goes through this module, so that a simulation can replace the thread pool. Real
+//! threads finish in an unpredictable order, which would make simulated runs irreproducible.
 
 use tokio::task::JoinHandle;
 
@@ -17,8 +17,8 @@ pub fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> 
     tokio::task::spawn_blocking(work)
 }
 
-/// Runs work as a task of the caller's own runtime, in one step after a random delay. When the runtime ends, as in a crash, work
-/// that has not begun never happens.
+/// The replacement of the thread pool in simulations. Work runs as a task of the caller's runtime, in one step after a
+/// random delay. If the runtime ends first, as in a simulated crash, the work never runs.
 #[cfg(feature = "simulation")]
 mod simulated {
     use std::cell::Cell;
@@ -34,9 +34,9 @@ mod simulated {
         static RANDOM_STATE: Cell<Option<u64>> = const { Cell::new(None) };
     }
 
-    /// Makes this thread a simulation: work stays on it, with delays generated from `seed`.
+    /// Switches this thread to simulation: offloaded work then runs on this thread, after delays generated from `seed`.
     pub fn simulate(seed: u64) {
-        // Xorshift never leaves zero.
+        // Sets one bit, because a xorshift generator whose state is zero only ever returns zero.
         RANDOM_STATE.set(Some(seed | 1 << 63));
     }
 

@@ -1,5 +1,6 @@
-//! Display names and descriptions of the management contract, and how foreign text is printed.
+//! Validated display names and descriptions, and helpers that print sizes and untrusted text.
 
+use std::borrow::Borrow;
 use std::fmt::Display;
 use std::str::FromStr;
 
@@ -16,16 +17,16 @@ pub struct Description(String);
 /// Why a text is not a valid name or description.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TextError {
-    /// Empty, or only white space.
+    /// The text is empty, or only white space.
     #[error("can't be blank")]
     Blank,
-    /// Longer than allowed.
+    /// The text is longer than allowed.
     #[error("is too long (maximum is {0} characters)")]
     Long(usize),
 }
 
-/// Whether a character changes how the surrounding text is displayed: control characters, line separators, and marks of the
-/// writing direction. A name that contains one could look like other text in a log or a terminal.
+/// Whether a character changes how the surrounding text is displayed: control characters, line separators, and marks of
+/// the writing direction. A name that contains one could look like other text in a log or a terminal.
 pub fn is_deceptive(char: char) -> bool {
     char.is_control()
         || matches!(char, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
@@ -33,8 +34,9 @@ pub fn is_deceptive(char: char) -> bool {
 
 /// Quotes a value as one word of a printed command, so that the command can be pasted into a shell.
 ///
-/// Quotes and backticks in the value are written as numbers: a JSON log would change their escapes, and messages enclose commands in
-/// backticks. A leading `-` gets `./`, so that it is no option.
+/// Single quotes, backticks and backslashes are written as octal escapes for `printf`. Ordinary escapes would not
+/// survive: a JSON log changes them, and messages enclose commands in backticks. A leading `-` gets `./` in front, so
+/// that the value is not taken for an option.
 pub fn shell_word(value: impl Display) -> String {
     let text = value.to_string();
     let text = if text.starts_with('-') { format!("./{text}") } else { text };
@@ -49,7 +51,8 @@ pub fn shell_word(value: impl Display) -> String {
     format!("\"$(printf '{}')\"", text.bytes().map(escaped).collect::<String>())
 }
 
-/// The beginning of a text that may be long or have several lines, such as the user name of an upstream, for tables and logs.
+/// The beginning of a text that may be long or have several lines, such as the user name of an upstream, for tables and
+/// logs.
 pub fn abbreviated(text: &str) -> String {
     const SHOWN: usize = 64;
     let beginning = text.chars().take(SHOWN).map(|char| if is_deceptive(char) { '?' } else { char });
@@ -69,7 +72,73 @@ pub fn size(bytes: u64) -> String {
     format!("{value:.decimals$} {}", unit.unwrap_or_default())
 }
 
-/// The contract counts characters, as a database does, not bytes.
+/// Formats a number with thousands separators: `61,204`. It is taken by `Borrow`, because templates pass references.
+pub fn count(number: impl Borrow<u64>) -> String {
+    let digits = number.borrow().to_string();
+    let groups: Vec<_> = digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy).collect();
+    groups.join(",")
+}
+
+/// Formats a number with its noun in the singular or plural: `1 pull`, `2 pulls`, `3 registries`.
+pub fn counted(number: impl Borrow<u64>, noun: &str) -> String {
+    match (*number.borrow(), noun.strip_suffix("ry")) {
+        (1, _) => format!("1 {noun}"),
+        (number, Some(stem)) => format!("{} {stem}ries", count(number)),
+        (number, None) => format!("{} {noun}s", count(number)),
+    }
+}
+
+/// Formats `part / whole` as a rounded percentage, such as `96 %`. A value that would only round to 0 or 100 is shown
+/// as `< 1 %` or `> 99 %`.
+pub fn percent(part: impl Borrow<u64>, whole: impl Borrow<u64>) -> String {
+    let (part, whole) = (*part.borrow(), *whole.borrow());
+    match (share(part, whole) * 100.0).round() {
+        _ if whole == 0 => "-".to_owned(),
+        0.0 if part > 0 => "< 1 %".to_owned(),
+        100.0 if part < whole => "> 99 %".to_owned(),
+        rounded => format!("{rounded} %"),
+    }
+}
+
+/// `part / whole` as a fraction from 0 to 1. It is 0 if `whole` is 0.
+pub fn share(part: u64, whole: u64) -> f64 {
+    if whole == 0 { 0.0 } else { (part as f64 / whole as f64).min(1.0) }
+}
+
+/// Formats an account label for display, with the name first: `token:shop` becomes `shop (token)`.
+pub fn account(account: impl AsRef<str>) -> String {
+    match account.as_ref().split_once(':') {
+        Some(("job", name)) if name.contains(" job ") => name.to_owned(),
+        Some((kind @ ("token" | "job" | "person"), name)) => format!("{name} ({kind})"),
+        _ => account.as_ref().to_owned(),
+    }
+}
+
+/// Joins items as an English list: `a`, `a and b`, `a, b and c`.
+pub fn list<T: Borrow<str>>(items: &[T]) -> String {
+    match items {
+        [first @ .., last] if !first.is_empty() => format!("{} and {}", first.join(", "), last.borrow()),
+        _ => items.join(""),
+    }
+}
+
+/// Gives a message a capital letter and a full stop.
+pub fn sentence(text: &str) -> String {
+    // Only a plain word is capitalised, so that an image name such as `library/alpine` keeps its case.
+    let is_word = text.split(' ').next().is_some_and(|word| word.chars().all(char::is_alphabetic));
+    let mut text = text.to_owned();
+    if let Some(first) = text.get_mut(..1).filter(|_| is_word) {
+        first.make_ascii_uppercase();
+    }
+    if text.is_empty() || text.ends_with(['.', '?', '…']) { text } else { text + "." }
+}
+
+/// The first characters of a request ID, or of a digest without its algorithm.
+pub fn short_id(id: &str) -> String {
+    id.rsplit(':').next().unwrap_or(id).chars().take(12).collect()
+}
+
+/// Checks that `text` has at most `max` characters. Characters are counted and not bytes, as in GitLab's API.
 fn check_length(text: &str, max: usize) -> Result<(), TextError> {
     if text.chars().count() > max { Err(TextError::Long(max)) } else { Ok(()) }
 }

@@ -3,29 +3,41 @@
 use std::fmt;
 use std::time::Duration;
 
-/// How far the clocks of nodes and gateways may differ. A comparison includes the time that a message takes.
+pub const MINUTE: Duration = Duration::from_mins(1);
+pub const HOUR: Duration = Duration::from_hours(1);
+pub const DAY: Duration = Duration::from_hours(24);
+
+/// How far the clocks of nodes and gateways may differ. A measured difference also includes the transit time of the
+/// message that carried the timestamp.
 pub const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
 
-/// Milliseconds since 1970-01-01T00:00:00Z, for times that are stored or sent. Its clock may be wrong, and may jump.
+/// Milliseconds since 1970-01-01T00:00:00Z, for times that are stored or sent. It comes from a wall clock, which may be
+/// wrong and may jump.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Timestamp(pub u64);
 
-/// Milliseconds on a clock that never jumps, for pauses and for answers in memory. It has a meaning only within one process, and is
-/// a type of its own so that mixing it with a [`Timestamp`] does not compile.
+/// Milliseconds on a clock that never jumps, for pauses and for the expiry of in-memory caches. The value has a meaning
+/// only within one process. It is a separate type, so that mixing it with a [`Timestamp`] does not compile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Monotonic(pub u64);
+
+/// The whole milliseconds of `duration`, saturating.
+#[inline]
+pub fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
 
 macro_rules! arithmetic {
     ($time:ty) => {
         impl $time {
             /// `self + duration`, saturating.
             pub fn after(self, duration: Duration) -> Self {
-                Self(self.0.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))
+                Self(self.0.saturating_add(millis(duration)))
             }
 
             /// `self - duration`, saturating.
             pub fn before(self, duration: Duration) -> Self {
-                Self(self.0.saturating_sub(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))
+                Self(self.0.saturating_sub(millis(duration)))
             }
 
             /// Time passed since `earlier`; zero if `earlier` is later.
@@ -57,7 +69,8 @@ impl Timestamp {
 }
 
 impl Monotonic {
-    /// Where the clock of a process starts: late enough that any age can be subtracted.
+    /// The initial value of a process's monotonic clock. It is large, so that any age can be subtracted from it without
+    /// reaching zero.
     pub const START: Self = Self(1 << 48);
 }
 
@@ -70,16 +83,17 @@ impl fmt::Display for Timestamp {
 /// A clock that differs from another one. Either may be the wrong one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WrongClock {
-    /// Whose clock it is: `node 2`, `gateway eu-1`.
+    /// The node or gateway whose clock differs, such as `node 2` or `gateway eu-1`.
     pub owner: String,
-    /// The owner of the other clock: the raft leader, the bucket or an upstream.
+    /// The owner of the reference clock: the raft leader, the bucket or an upstream.
     pub compared_with: String,
-    /// Negative if it is behind.
+    /// How many milliseconds this clock is ahead of the other one. Negative if it is behind.
     pub ahead_ms: i64,
 }
 
 impl WrongClock {
-    /// Takes the owner of each clock, and what the two show at the same moment.
+    /// Computes the difference between two clocks. Each argument is the name of a clock's owner and that clock's
+    /// reading, both taken at the same moment.
     pub fn new((owner, shown): (String, Timestamp), (compared_with, other): (String, Timestamp)) -> Self {
         Self { owner, compared_with, ahead_ms: shown.0.wrapping_sub(other.0).cast_signed() }
     }

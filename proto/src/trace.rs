@@ -1,9 +1,10 @@
-//! The trace of one request in one process: its steps, and its spans if traces are exported.
+//! The trace of one request in one process: its steps (sentences that explain a failed pull), and its spans if traces
+//! are exported.
 //!
-//! The trace is a task-local value, so that no signature carries it. Without one, steps and spans cost one lookup. Work that
-//! continues in another task takes the trace along by [`carried`].
+//! The trace is a task-local value, so that functions need no parameter for it. Outside a trace, recording a step or a
+//! span costs only one lookup. Work that continues in another task must be wrapped in [`carried`].
 //!
-//! The spans of a trace that is not sampled wait in memory until the request ends, and are exported if it has failed.
+//! If a trace is not sampled, its spans are buffered until the request ends, and are exported only if it has failed.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,12 +16,13 @@ use tokio::task::futures::TaskLocalFuture;
 
 use crate::records::story::Step;
 
-/// The header, and the key of gRPC metadata, with a [`TraceContext`].
+/// The name of the HTTP header, and of the gRPC metadata key, that carries a [`TraceContext`].
 pub const TRACEPARENT: &str = "traceparent";
 
-/// Most steps of a request. A download may be resumed hundreds of times: the first and the last steps are kept.
+/// Most diagnostic events that are kept for one request. A download may be resumed hundreds of times, so beyond this
+/// limit the events in the middle are dropped.
 const STEPS_MAX: usize = 24;
-/// Most spans that wait for the end of their request.
+/// Most spans that an unsampled trace buffers until its request ends.
 const WAITING_SPANS_MAX: usize = 64;
 
 static EXPORTER: OnceLock<Arc<dyn Exporter>> = OnceLock::new();
@@ -31,12 +33,12 @@ tokio::task_local! {
 
 /// Where spans go, and which traces are sampled.
 pub trait Exporter: Send + Sync {
-    /// Not zero.
+    /// Generates a trace id, which must not be zero.
     fn new_trace_id(&self) -> u128;
-    /// Not zero.
+    /// Generates a span id, which must not be zero.
     fn new_span_id(&self) -> u64;
     fn is_sampled(&self, trace: u128, parent: Option<TraceContext>) -> bool;
-    /// Must not block.
+    /// Exports a finished span. Must not block.
     fn export(&self, span: SpanRecord);
 }
 
@@ -45,7 +47,7 @@ pub fn export_to(exporter: Arc<dyn Exporter>) {
     let _ = EXPORTER.set(exporter);
 }
 
-/// A span as other processes name it (W3C Trace Context, section 3.2).
+/// The content of a `traceparent` header, which identifies a span to other processes (W3C Trace Context, section 3.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TraceContext {
     pub trace: u128,
@@ -68,7 +70,7 @@ impl FromStr for TraceContext {
             part.and_then(|part| u128::from_str_radix(part, 16).ok()).ok_or(InvalidTraceContext)
         };
         let [version, trace, span, flags] = [number(2)?, number(32)?, number(16)?, number(2)?];
-        // Later versions may add parts.
+        // Versions after 0 may append further fields to the header, which are ignored.
         let is_valid = version != 0xff && trace != 0 && span != 0 && (version > 0 || parts.next().is_none());
         is_valid.then_some(Self { trace, span: span as u64, is_sampled: flags & 1 == 1 }).ok_or(InvalidTraceContext)
     }
@@ -78,6 +80,15 @@ impl fmt::Display for TraceContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "00-{:032x}-{:016x}-0{}", self.trace, self.span, u8::from(self.is_sampled))
     }
+}
+
+/// When a trace is exported at the end of its request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ExportWhen {
+    /// The trace is exported only if it is sampled.
+    Sampled,
+    /// The trace is exported even if it is not sampled, for example because the request failed or was slow.
+    Always,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,7 +105,7 @@ pub enum Value {
     Number(u64),
 }
 
-/// A span with all that is exported of it.
+/// A span with all the data that is exported.
 #[derive(Debug, Clone)]
 pub struct SpanRecord {
     pub context: TraceContext,
@@ -103,11 +114,11 @@ pub struct SpanRecord {
     pub name: String,
     pub began: Instant,
     pub duration: Duration,
-    /// With the names of OpenTelemetry's semantic conventions.
+    /// The keys follow OpenTelemetry's semantic conventions.
     pub attributes: Vec<(&'static str, Value)>,
-    /// The type of its error.
+    /// The type of the error, if the span has failed.
     pub error: Option<&'static str>,
-    /// Only the span of the whole request has steps.
+    /// The diagnostic events of the request. Only the root span, which covers the whole request, has any.
     pub steps: Vec<Step>,
 }
 
@@ -131,16 +142,18 @@ struct TraceState {
     is_exported: Option<bool>,
 }
 
-/// The trace of the running work.
+/// The task-local value that connects running work to the trace of its request.
 #[derive(Debug, Clone)]
 pub struct Scope {
     trace: Trace,
-    /// Whether the request waits for this work, so that its steps are those of the request.
+    /// Whether this work may add diagnostic events to the request's record. False for background work that the request
+    /// does not wait for.
     has_steps: bool,
 }
 
 impl Trace {
-    /// The trace of a client's request, if the sampler chooses it. `parent` is not called without an exporter.
+    /// Starts the trace of a client's request. `None` if the sampler does not choose it, or if no exporter is set. In
+    /// the latter case `parent` is not called.
     pub fn if_sampled(began: Instant, parent: impl FnOnce() -> Option<TraceContext>) -> Option<Self> {
         let exporter = EXPORTER.get()?;
         let parent = parent();
@@ -157,7 +170,8 @@ impl Trace {
         })
     }
 
-    /// The trace of a call from another process of the cluster, which has decided on sampling. `None` without an exporter.
+    /// Continues the trace of a call from another process of the cluster, with the caller's sampling decision. `None`
+    /// if no exporter is set.
     pub fn of_call(parent: TraceContext) -> Option<Self> {
         EXPORTER.get().map(|_| Self::new(Instant::now(), || (parent.trace, Some(parent), parent.is_sampled)))
     }
@@ -186,20 +200,20 @@ impl Trace {
         CURRENT.scope(Some(Scope { trace: self.clone(), has_steps: true }), work)
     }
 
-    /// The same for work that is not async.
+    /// Runs the synchronous function `work` within this trace.
     pub fn call<T>(&self, work: impl FnOnce() -> T) -> T {
         CURRENT.sync_scope(Some(Scope { trace: self.clone(), has_steps: true }), work)
     }
 
-    /// Takes the steps so far.
+    /// Removes and returns the diagnostic events that were recorded for the request so far.
     pub fn take_steps(&self) -> Vec<Step> {
         std::mem::take(&mut self.0.state.lock().steps)
     }
 
-    /// Ends the request. If the trace is sampled or `is_kept`, exports it and returns the span of the whole request.
-    pub fn end(&self, is_kept: bool, name: impl FnOnce() -> String) -> Span {
+    /// Ends the request. If the trace is exported, returns the span of the whole request.
+    pub fn end(&self, export: ExportWhen, name: impl FnOnce() -> String) -> Span {
         let Some((context, parent)) = self.0.root else { return Span(None) };
-        let is_exported = is_kept || context.is_sampled;
+        let is_exported = export == ExportWhen::Always || context.is_sampled;
         let waiting = {
             let mut state = self.0.state.lock();
             state.is_exported = Some(is_exported);
@@ -208,7 +222,9 @@ impl Trace {
         if !is_exported {
             return Span(None);
         }
-        waiting.into_iter().for_each(|span| self.add(span));
+        for span in waiting {
+            self.add(span);
+        }
         Span::of(self.clone(), context, parent, SpanKind::Server, name(), self.0.began)
     }
 
@@ -229,7 +245,7 @@ fn current() -> Option<Scope> {
     CURRENT.try_with(Clone::clone).ok().flatten()
 }
 
-/// Adds a step to the request that the running work is for, if there is one.
+/// Records a diagnostic event for the current request. Does nothing outside a request, or in background work.
 pub fn step(step: impl FnOnce() -> Step) {
     let Some(Scope { trace, has_steps: true }) = current() else { return };
     let step = Step { after: trace.elapsed(), ..step() };
@@ -240,12 +256,13 @@ pub fn step(step: impl FnOnce() -> Step) {
     steps.push(step);
 }
 
-/// Wraps work for the current request that continues in a task of its own.
+/// Wraps a future that will run in another task, so that it stays in the trace of the current request.
 pub fn carried<F: Future>(work: F) -> TaskLocalFuture<Option<Scope>, F> {
     CURRENT.scope(current(), work)
 }
 
-/// The same for work that the request does not wait for. It adds spans, and no steps.
+/// Wraps a future that the current request starts but does not wait for. The future adds spans to the request's trace,
+/// but no diagnostic events to its record.
 pub fn in_background<F: Future>(work: F) -> TaskLocalFuture<Option<Scope>, F> {
     let scope = current().filter(|scope| scope.trace.id().is_some());
     CURRENT.scope(scope.map(|scope| Scope { has_steps: false, ..scope }), work)
@@ -290,19 +307,19 @@ impl Span {
         Self(Some(Box::new((trace, record))))
     }
 
-    /// What a process that is called needs to continue the trace.
+    /// The context to send to another process, so that it can continue the trace.
     pub fn context(&self) -> Option<TraceContext> {
         self.0.as_ref().map(|running| running.1.context)
     }
 
-    /// Sets an attribute.
+    /// Sets an attribute of the span to a text.
     pub fn text(&mut self, name: &'static str, value: impl fmt::Display) {
         if let Some(running) = &mut self.0 {
             running.1.attributes.push((name, Value::Text(value.to_string())));
         }
     }
 
-    /// Sets an attribute.
+    /// Sets an attribute of the span to a number.
     pub fn number(&mut self, name: &'static str, value: impl Into<u64>) {
         if let Some(running) = &mut self.0 {
             running.1.attributes.push((name, Value::Number(value.into())));
@@ -358,7 +375,13 @@ mod tests {
     async fn a_request_has_its_first_and_last_steps_and_none_of_its_background() {
         let trace = Trace::unsampled(Instant::now(), || None);
         let work = async {
-            tokio::spawn(carried(async { (0..100).for_each(|n| step(|| Step::new(n.to_string()))) })).await.unwrap();
+            tokio::spawn(carried(async {
+                for n in 0..100 {
+                    step(|| Step::new(n.to_string()));
+                }
+            }))
+            .await
+            .unwrap();
             tokio::spawn(in_background(async { step(|| Step::new("background")) })).await.unwrap();
         };
         trace.run(work).await;

@@ -57,14 +57,8 @@ macro_rules! timed {
 async fn throughput(dir: &std::path::Path) {
     let large = Sample::new(1024 * MIB, 1);
     let store = open_at(dir, 2 << 30).await;
-    let put = |verified: bool, token: u64| {
-        let store = Arc::clone(&store);
-        let sample = large.with_token(token);
-        let body = if verified { PutBody::verified(pieces(&sample)) } else { PutBody::unchecked(pieces(&sample)) };
-        async move { assert_eq!(store.put(&sample.key, body).await.unwrap().size, sample.size()) }
-    };
-    rate("put 1 GiB, verified by the producer", large.size(), timed!(put(true, 1)));
-    rate("put 1 GiB, verified by the store", large.size(), timed!(put(false, 2)));
+    let put = async { store.put(&large.key, PutBody::verified(pieces(&large))).await.unwrap() };
+    rate("put 1 GiB", large.size(), timed!(put));
     rate("get 1 GiB, cold (page cache)", large.size(), timed!(drain(&*store, &large)));
     rate("get 1 GiB, from memory", large.size(), timed!(drain(&*store, &large)));
     let full = open_at(dir, 64 << 20).await;

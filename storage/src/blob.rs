@@ -4,17 +4,15 @@
 
 use std::fmt;
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use roadstead_proto::cache::entry::ObjectKey;
-use roadstead_proto::image::digest::{Algorithm, Digest};
+use roadstead_proto::image::digest::Digest;
 use roadstead_proto::time::Timestamp;
 
-use crate::disk_tier::DiskTier;
 use crate::error::{BodyError, Operation, Rejection, StorageError};
 use crate::temp_file::TempFile;
 
@@ -50,17 +48,14 @@ pub trait BlobStore: fmt::Debug + Send + Sync + 'static {
     /// [`BlobLocation::size`]: roadstead_proto::cache::entry::BlobLocation::size
     async fn get(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream, StorageError>;
 
-    /// Like [`BlobStore::get`], but always from the slow tier: to find damage, and without effect on the content in memory.
+    /// Like [`BlobStore::get`], but always reads from the directory or bucket, and leaves the caches unchanged. Used to
+    /// find damaged objects.
     async fn get_uncached(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream, StorageError> {
         self.get(key, size, range).await
     }
 
-    /// The disk tier, if the store has one.
-    fn disk_tier(&self) -> Option<&Arc<DiskTier>> {
-        None
-    }
-
-    /// Whether a read from byte `at` would now come from the disk tier, and neither from memory nor from the bucket.
+    /// Whether a read from byte `at` would now be served by the local disk cache, and neither from memory nor from the
+    /// bucket.
     fn reads_from_disk(&self, key: &ObjectKey, at: u64) -> bool {
         let _ = (key, at);
         false
@@ -68,13 +63,13 @@ pub trait BlobStore: fmt::Debug + Send + Sync + 'static {
 
     /// Reads `body` to its end and commits the object, which is visible and durable after `Ok`.
     ///
-    /// If the body ends in an error or does not match the key's digest, nothing is stored. The same holds, after a
-    /// short delay, if the future is dropped. A key has one writer at a time: a second put of it in this process waits
-    /// for the first, including its clean-up.
+    /// The producer of the body verifies its digest. If the body ends in an error, nothing is stored. The same holds,
+    /// after a short delay, if the future is dropped. A key has one writer at a time: a second put of it in this process
+    /// waits for the first, including its clean-up.
     async fn put(&self, key: &ObjectKey, body: PutBody) -> Result<ObjectStat, StorageError>;
 
-    /// Creates a file in the store's own directory for the body of `key`, so that the body needs no second copy.
-    /// Returns `None` if the store is not a directory; then use [`BlobStore::put`].
+    /// Creates a temporary file for the content of `key` in the store's own directory, so that it can become the object
+    /// without being copied. Returns `None` if the store is not a directory; then use [`BlobStore::put`].
     ///
     /// A key has one writer at a time: this waits for another put of it in this process.
     async fn create_temp_file(&self, key: &ObjectKey) -> Result<Option<TempFile>, StorageError> {
@@ -113,7 +108,7 @@ pub trait BlobStore: fmt::Debug + Send + Sync + 'static {
     /// redirect only clients that check the digest themselves.
     async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>, StorageError>;
 
-    /// Checks that the slow tier is reachable and writable now. For readiness checks: cheap, but not free.
+    /// Checks that the directory or bucket is reachable and writable now. For readiness checks: cheap, but not free.
     async fn probe(&self) -> Result<(), StorageError>;
 }
 
@@ -128,9 +123,8 @@ pub struct ObjectStat {
 pub enum ListingScope {
     /// All objects.
     All,
-    /// All objects with digests of one algorithm.
-    Algorithm(Algorithm),
-    /// All objects with one digest, whatever their tokens. Finds an object while the metadata is unavailable.
+    /// All objects with one digest. There can be several, because each writer uses a key of its own. Used to find an
+    /// object while the metadata is unavailable.
     Digest(Digest),
 }
 
@@ -138,7 +132,8 @@ pub enum ListingScope {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ListedObject {
     pub key: ObjectKey,
-    /// The part of the object. Only [`PutPart::Object`] proves that the object exists.
+    /// Whether this is the content or the checksums of the object. Only [`PutPart::Object`] proves that the object
+    /// exists.
     pub part: PutPart,
     /// Size of this part in bytes.
     pub size: u64,
@@ -146,7 +141,7 @@ pub struct ListedObject {
     pub modified: Timestamp,
 }
 
-/// The parts that are stored under one key.
+/// The two files that an object can have in the store: its content and its checksums.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PutPart {
     /// The content of the object.
@@ -178,33 +173,23 @@ impl fmt::Debug for SignedUrl {
     }
 }
 
-/// The body of a put, and whether its producer verifies the digest.
+/// The body of a put.
 pub struct PutBody {
     stream: BodyStream,
-    verified: bool,
     size: Option<u64>,
 }
 
 impl PutBody {
-    /// A body that is not verified yet. The store hashes it while streaming and commits only if the digest matches.
-    pub fn unchecked(stream: BodyStream) -> Self {
-        Self { stream, verified: false, size: None }
-    }
-
     /// A body whose producer verifies the digest: the stream ends in `Ok` only if it matches, and in an error
     /// otherwise. The store does not hash it again, because SHA-256 is by far the most expensive step per byte. If the
     /// error is the producer's `DigestMismatch`, the put fails with
     /// [`StorageErrorKind::Rejected`](crate::error::StorageErrorKind::Rejected).
     pub fn verified(stream: BodyStream) -> Self {
-        Self { stream, verified: true, size: None }
+        Self { stream, size: None }
     }
 
-    /// An unverified body that is completely in memory.
-    pub fn from_bytes(bytes: Bytes) -> Self {
-        Self::unchecked(Box::pin(futures::stream::iter([Ok(bytes)])))
-    }
-
-    /// States the size in bytes, if it is known. It only decides the [size of the parts](crate::part_sizes): the body may be shorter.
+    /// Declares the expected size of the body in bytes, if it is known. It is only used to choose the [part sizes of
+    /// the upload](crate::part_sizes), so the body may be shorter.
     #[must_use]
     pub fn with_size(self, size: Option<u64>) -> Self {
         Self { size, ..self }
@@ -215,11 +200,6 @@ impl PutBody {
         self.size
     }
 
-    /// Whether the producer verifies the digest.
-    pub fn is_vouched(&self) -> bool {
-        self.verified
-    }
-
     pub fn into_stream(self) -> BodyStream {
         self.stream
     }
@@ -227,11 +207,12 @@ impl PutBody {
 
 impl fmt::Debug for PutBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PutBody").field("vouched", &self.verified).finish_non_exhaustive()
+        f.debug_struct("PutBody").field("size", &self.size).finish_non_exhaustive()
     }
 }
 
-/// Shared by all implementations, so that a range outside the object gives the same error everywhere.
+/// Checks that `range` is within an object of `size` bytes. All implementations use it, so that they return the same
+/// error.
 pub(crate) fn check_range(size: u64, range: &Range<u64>) -> Result<(), StorageError> {
     if range.start <= range.end && range.end <= size {
         return Ok(());

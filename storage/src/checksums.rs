@@ -9,14 +9,14 @@
 //! The stored form is the checksum of each block, followed by a tag: a hash, with a second key, of the object's digest, its
 //! size and those checksums. The tag binds each block to its object and its position.
 //!
-//! The digest cannot do this, because it needs the whole blob. Missing checksums are never an error: the blob is then read once,
-//! compared with its digest, and gets new ones.
+//! The digest cannot verify a single block, because it needs the whole blob. Missing checksums are never an error: the
+//! blob is then read once, compared with its digest, and gets new ones.
 
 use bytes::Bytes;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::limits::CHUNK_BYTES;
 
-/// Size of the unit that has a checksum.
+/// The size of a block. Each block of a large object has a checksum of its own.
 pub(crate) const BLOCK_BYTES: u64 = 256 * 1024;
 const _: () = assert!(CHUNK_BYTES.is_multiple_of(BLOCK_BYTES), "a chunk is a whole number of blocks");
 
@@ -34,7 +34,8 @@ pub struct ChecksumKeys(Vec<ChecksumKey>);
 impl ChecksumKeys {
     /// Creates the keys. New checksums use `current`. Checksums of the `previous` keys remain valid.
     pub fn new(current: &[u8; 32], previous: &[[u8; 32]]) -> Self {
-        // Another format needs other contexts, which make the stored checksums invalid.
+        // A new format of the checksums must change these context strings, so that checksums in the old format become
+        // invalid.
         let derive = |secret: &[u8; 32]| ChecksumKey {
             blocks: blake3::derive_key("Roadstead checksums 1: blocks", secret),
             tag: blake3::derive_key("Roadstead checksums 1: tag", secret),
@@ -120,7 +121,7 @@ impl Checksums {
     /// Decodes the stored checksums of the object with this digest and size. `None` unless one of the keys has created them.
     pub(crate) fn decode(stored: &[u8], keys: &ChecksumKeys, digest: &Digest, size: u64) -> Option<Self> {
         let (blocks, tag) = stored.split_last_chunk::<{ blake3::OUT_LEN }>()?;
-        // `Hash` compares in constant time.
+        // `blake3::Hash` compares in constant time, so the timing reveals nothing about the expected tag.
         let key = *keys.0.iter().find(|key| key.tag(digest, size, blocks) == *tag)?;
         Some(Self { key, size, blocks: blocks.as_chunks().0.into() })
     }
@@ -138,7 +139,7 @@ pub(crate) struct ChecksumBuilder {
 }
 
 impl ChecksumBuilder {
-    /// New checksums use the current key.
+    /// Creates an empty builder that uses the current one of `keys`.
     pub(crate) fn new(keys: &ChecksumKeys) -> Self {
         Self::with_key(keys.current())
     }
@@ -148,12 +149,13 @@ impl ChecksumBuilder {
         Self { key, size: 0, block_bytes: BLOCK_BYTES, blocks: Vec::new(), block }
     }
 
-    /// An empty builder with the same key, for checksums that are never stored.
+    /// An empty builder with the same key and another block size. Its checksums are only for use in memory.
     pub(crate) fn with_blocks_of(&self, block_bytes: u64) -> Self {
         Self { block_bytes, ..Self::with_key(self.key) }
     }
 
-    /// The length that the block at byte `at` has so far, and a function that verifies these bytes.
+    /// Returns how many bytes of the block at offset `at` have been hashed so far, and a function that checks a copy of
+    /// those bytes against their hash.
     pub(crate) fn verifier(&self, at: u64) -> (usize, impl Fn(&[u8]) -> bool + use<>) {
         let finished = self.blocks.get((at / self.block_bytes) as usize).copied();
         let expected = finished.unwrap_or_else(|| checksum(&self.block));
@@ -162,7 +164,7 @@ impl ChecksumBuilder {
         (length, move |block: &[u8]| key.matches(block, &expected))
     }
 
-    /// Returns this value, and leaves one without any bytes.
+    /// Returns this builder, and leaves an empty one with the same key in its place.
     pub(crate) fn take(&mut self) -> Self {
         std::mem::replace(self, Self::with_key(self.key))
     }

@@ -10,10 +10,11 @@ use roadstead_proto::limits::{BLOB_MEMORY_DEFAULT, CHUNK_BYTES, MIN_FREE_SPACE_D
 
 use crate::cloud::ca_file::CaFile;
 
-/// Memory for readers beyond the memory tier. Enough for some 500 stalled clients with a block each, or a dozen long
-/// uncached reads at full speed, and still small for an operator.
+/// Default memory for reads in progress, in addition to the in-memory cache. It is enough for about 500 stalled clients
+/// that each hold a 256 KiB block, or for a dozen long uncached reads at full speed.
 const READER_MEMORY_DEFAULT: u64 = 192 * 1024 * 1024;
-/// With less, not even one chunk could be loaded, held and returned.
+/// The least memory that may be configured for reads in progress. With less, not even one 4 MiB chunk of a blob could
+/// be loaded, held and returned.
 const READER_MEMORY_MIN: u64 = 4 * CHUNK_BYTES;
 /// Memory for checksums that is always available. Covers 16 GiB of content.
 pub(crate) const CHECKSUM_MEMORY_MIN: u64 = 1024 * 1024;
@@ -27,23 +28,24 @@ pub struct Config {
     pub backend: Backend,
     /// Memory for cached chunks and checksums, in bytes. Zero caches no chunks, and 1 MiB of checksums.
     pub memory_bytes: u64,
-    /// Memory for everything else that reads need, in bytes, whatever the number of readers.
+    /// Memory in bytes for all reads in progress together, in addition to the cache. It does not grow with the number
+    /// of readers.
     pub reader_bytes: u64,
     /// Memory for parts of uploads, in bytes, whatever the number of uploads.
     pub upload_bytes: u64,
-    /// Free-space floor of a local directory's disk, in bytes. Below it nothing more is stored, but stored objects are
-    /// still read.
+    /// Bytes that must stay free on the disk of a local directory. Below that nothing more is stored, but stored
+    /// objects are still read.
     pub min_free_bytes: u64,
-    /// The disk tier over a bucket, if there is one.
+    /// The local disk cache in front of a bucket, if there is one.
     pub disk: Option<DiskConfig>,
 }
 
 /// Settings of the [disk tier](crate::disk_tier).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiskConfig {
-    /// Its folder. Created if missing.
+    /// The folder for the cached files. Created if missing.
     pub path: PathBuf,
-    /// What it may take. By default half of the space that other files leave.
+    /// Most bytes that the cached files may take. By default, half of the disk space that other files do not use.
     pub max_bytes: Option<u64>,
 }
 
@@ -61,7 +63,7 @@ pub enum Backend {
 /// A bucket, and how to reach it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cloud {
-    /// The service and its bucket.
+    /// The cloud storage service, and the bucket to use there.
     pub service: Service,
     /// The common prefix of all object names. Empty for the whole bucket.
     pub prefix: String,
@@ -184,8 +186,9 @@ impl Config {
         }
     }
 
-    /// One sixteenth of memory is for checksums. One byte of them covers 16 KiB of content, so this covers 1,000 times
-    /// the memory tier. A minimum always exists, because partial reads are too expensive without checksums.
+    /// The memory for cached checksums: a sixteenth of `memory_bytes`. One byte of checksums covers 16 KiB of content,
+    /// so they cover about 1,000 times as much content as fits in memory. There is always a minimum, because partial
+    /// reads are too expensive without checksums.
     pub(crate) fn checksum_bytes(&self) -> u64 {
         (self.memory_bytes / 16).max(CHECKSUM_MEMORY_MIN)
     }

@@ -16,7 +16,7 @@ use crate::checksums::ChecksumsError;
 /// An underlying error. It is shared, because one failed load is reported to all its waiters.
 pub type Cause = Arc<dyn std::error::Error + Send + Sync>;
 
-/// The producer's error that ended a body early.
+/// The error of the stream that supplies the content of a `put`, for example a failed download.
 pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Why an operation failed.
@@ -51,12 +51,12 @@ pub enum StorageError {
         operation: Operation,
         source: Rejection,
     },
-    /// The body of a put ended early. Nothing was stored.
+    /// The stream that supplied the content of a `put` failed before its end. Nothing was stored.
     #[error("the body of {key} ended early")]
     Aborted {
         /// The object that was being stored.
         key: ObjectKey,
-        /// The error of the body.
+        /// The error with which the content stream failed.
         source: Cause,
     },
 }
@@ -142,7 +142,7 @@ pub enum Damage {
         /// Offset of the block's first byte.
         at: u64,
     },
-    /// A large object of a store that is only read has no valid checksums, so its bytes cannot be verified.
+    /// A large object in a read-only store has no valid checksums, so its bytes cannot be verified.
     #[error("its checksums cannot be used")]
     Checksums(#[from] ChecksumsError),
 }
@@ -150,7 +150,7 @@ pub enum Damage {
 /// Why an operation was refused.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Rejection {
-    /// The body of a put does not match the digest in the key.
+    /// The stream that supplied the content of a `put` reported that the content does not match the object's digest.
     #[error(transparent)]
     Digest(#[from] Box<DigestMismatch>),
     /// The body of a put is longer than the largest allowed blob.
@@ -204,8 +204,8 @@ impl StorageError {
         Self::Unavailable { operation, source: Arc::from(cause.into()) }
     }
 
-    /// The error of a put whose body ended in `error`. A digest mismatch is a refusal; every other error means that the
-    /// body ended early.
+    /// Converts the `error` with which the content stream of a `put` failed. A digest mismatch becomes `Rejected`, and
+    /// every other error becomes `Aborted`.
     pub(crate) fn from_body(key: &ObjectKey, error: BodyError) -> Self {
         match find_mismatch(&*error) {
             Some(mismatch) => Self::Rejected { operation: Operation::Put, source: Rejection::Digest(mismatch) },
@@ -214,28 +214,30 @@ impl StorageError {
     }
 }
 
-/// An error and its causes in one line. Causes that an outer error has already printed are left out.
-pub(crate) fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
-    let causes = std::iter::successors(error.source(), |error| error.source()).map(ToString::to_string);
+/// An error and its causes, from the outermost to the innermost.
+pub(crate) fn error_chain<'a>(
+    error: &'a (dyn std::error::Error + 'static),
+) -> impl Iterator<Item = &'a (dyn std::error::Error + 'static)> {
+    std::iter::successors(Some(error), |&error| error.source())
+}
+
+/// Formats an error and its causes in one line. Causes that an outer error has already printed are left out.
+pub fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
+    let causes = error_chain(error).skip(1).map(ToString::to_string);
     causes.fold(error.to_string(), |text, cause| if text.contains(&cause) { text } else { format!("{text}: {cause}") })
 }
 
-/// Finds the digest mismatch, wherever the producer wrapped it. A boxed mismatch that went through `?` is boxed twice.
+/// Finds a `DigestMismatch` anywhere in an error's chain of causes. It also looks for `Box<DigestMismatch>`, because
+/// `?` boxes an already boxed error a second time.
 fn find_mismatch(error: &(dyn std::error::Error + 'static)) -> Option<Box<DigestMismatch>> {
-    let mut next = Some(error);
-    while let Some(error) = next {
-        let boxed = || error.downcast_ref::<Box<DigestMismatch>>().cloned();
-        if let Some(mismatch) =
-            error.downcast_ref::<DigestMismatch>().map(|mismatch| Box::new(*mismatch)).or_else(boxed)
-        {
-            return Some(mismatch);
-        }
-        next = error.source();
-    }
-    None
+    error_chain(error).find_map(|error| match error.downcast_ref::<DigestMismatch>() {
+        Some(mismatch) => Some(Box::new(*mismatch)),
+        None => error.downcast_ref::<Box<DigestMismatch>>().cloned(),
+    })
 }
 
-/// The error for callers that wait for an aborted task. Without it they would conclude that the object is missing.
+/// The error for callers that wait for a task that was aborted. It is reported as an outage, so that they do not
+/// conclude that the object is missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the task was aborted: the process is stopping, or the task panicked")]
 pub(crate) struct TaskAborted;

@@ -1,5 +1,5 @@
-//! The free-space floor of a disk: below it, nothing more is stored. A cache can skip a blob, but other users of the
-//! same disk, above all the metadata, cannot skip a write.
+//! The minimum free space of a disk, below which no more blobs are stored. A cache can skip a blob, but other users of
+//! the same disk, above all the metadata store, cannot skip a write.
 
 use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
@@ -34,7 +34,7 @@ impl FreeSpaceFloor {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Volume {
     pub total: u64,
-    /// What this process may still write.
+    /// The free space that is available to this process.
     pub free: u64,
 }
 
@@ -48,7 +48,7 @@ pub fn volume_of(path: &Path) -> io::Result<Volume> {
     Ok(Volume { total: bytes(disk.f_blocks), free: bytes(disk.f_bavail) })
 }
 
-/// The disk has less free space than the floor.
+/// A write was refused, because it would leave less than the configured minimum of free disk space.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 #[error(
     "the disk has {free} bytes left, and min_free_space keeps {floor} free: free some space, or lower min_free_space"

@@ -6,7 +6,6 @@
 //!              │ metered "store"                                            │
 //!              │ memory tier  chunks of 4 MiB, each loaded once             │
 //!              │   disk tier  copies of a bucket's objects                  │
-//!              │ verified   hashes unverified bodies                        │
 //!              │ metered "object"                                           │
 //!              │ object     parts, checksums, commit; checked blocks        │
 //!              └────────────────────────────────────────────────────────────┘
@@ -25,22 +24,22 @@ pub mod blob;
 mod checksums;
 pub mod cloud;
 pub mod config;
-pub mod digest_check;
 pub mod disk_tier;
 pub mod error;
 pub mod free_space;
-mod key;
 pub mod memory_tier;
 mod memory_use;
 pub mod metered;
 mod metrics;
 pub mod object;
 pub mod open;
-pub mod parallel_ranges;
 pub mod part_sizes;
+mod paths;
+pub mod read_ahead;
 pub mod temp_file;
 #[cfg(any(test, feature = "test-util"))]
 pub mod testing;
 
 pub use checksums::{ChecksumKeys, ChecksumsError};
+pub use memory_use::read_budget::ReadBudget;
 pub use open::open;

@@ -1,5 +1,5 @@
-//! Metrics of a store: operations, results, bytes, time. Each tier has its own, so that the difference between two
-//! tiers shows what the upper one saved.
+//! Metrics of a store: operations, results, bytes, time. They are measured both above and below the caches, so that the
+//! difference shows what the caches saved.
 
 use std::ops::Range;
 use std::pin::Pin;
@@ -19,7 +19,6 @@ use roadstead_proto::trace::{Span, SpanKind};
 use tokio::time::Instant;
 
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
-use crate::disk_tier::DiskTier;
 use crate::error::{Operation, StorageError};
 use crate::metrics::{Outcome, TierMetrics};
 use crate::temp_file::TempFile;
@@ -95,10 +94,6 @@ impl BlobStore for MeteredStore {
         self.measure_read(self.inner.get_uncached(key, size, range)).await
     }
 
-    fn disk_tier(&self) -> Option<&Arc<DiskTier>> {
-        self.inner.disk_tier()
-    }
-
     fn reads_from_disk(&self, key: &ObjectKey, at: u64) -> bool {
         self.inner.reads_from_disk(key, at)
     }
@@ -117,7 +112,7 @@ impl BlobStore for MeteredStore {
         self.inner.create_temp_file(key).await
     }
 
-    /// Counted as a put.
+    /// The metrics count a commit as a `put`, because both store one object.
     async fn commit(&self, temp_file: TempFile) -> Result<ObjectStat, StorageError> {
         let mut running = self.begin(Operation::Put);
         running.bytes = temp_file.len();
@@ -152,17 +147,15 @@ impl BlobStore for MeteredStore {
     }
 }
 
-/// Counts the bytes of a body while it is read. Whether the producer verifies the digest stays the same.
+/// Counts the bytes of a body while it is read.
 fn count_bytes(body: PutBody, received: Arc<AtomicU64>) -> PutBody {
-    let is_vouched = body.is_vouched();
     let size = body.size();
     let stream = body.into_stream().inspect(move |piece| {
         if let Ok(piece) = piece {
             received.fetch_add(piece.len() as u64, Ordering::Relaxed);
         }
     });
-    let body = if is_vouched { PutBody::verified(stream.boxed()) } else { PutBody::unchecked(stream.boxed()) };
-    body.with_size(size)
+    PutBody::verified(stream.boxed()).with_size(size)
 }
 
 /// An operation in progress. It is counted when dropped, so that cancelled operations are counted too.

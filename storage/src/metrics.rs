@@ -1,4 +1,4 @@
-//! Names and descriptions of this crate's metrics. All are defined in this file.
+//! The metrics of this crate. All are declared in the table at the top of this file.
 //!
 //! An exporter for Prometheus appends the unit and `_total`: `roadstead_storage_transferred` is scraped as
 //! `roadstead_storage_transferred_bytes_total`.
@@ -11,16 +11,54 @@ use crate::error::{Operation, StorageErrorKind};
 use crate::memory_use::caches::{ChecksumMemory, ChunkMemory};
 use crate::memory_use::read_budget::ReadBudget;
 
-const OPERATIONS: &str = "roadstead_storage_operations";
-const TRANSFERRED: &str = "roadstead_storage_transferred";
-const DURATION: &str = "roadstead_storage_operation_duration";
-const LOOKUPS: &str = "roadstead_storage_chunk_lookups";
-const CAPABILITY: &str = "roadstead_storage_capability";
-const DISK_EVENTS: &str = "roadstead_storage_disk_events";
-const DISK: &str = "roadstead_storage_disk";
-const MEMORY: &str = "roadstead_storage_memory";
+const OPERATIONS: Metric = Metric {
+    name: "roadstead_storage_operations",
+    unit: "",
+    help: "Operations on blob storage by tier, operation and outcome.",
+};
+const TRANSFERRED: Metric = Metric {
+    name: "roadstead_storage_transferred",
+    unit: "By",
+    help: "Bytes read from and written to blob storage by tier and operation.",
+};
+const DURATION: Metric = Metric {
+    name: "roadstead_storage_operation_duration",
+    unit: "s",
+    help: "Time to the first byte of a get, and to the end of any other operation.",
+};
+const LOOKUPS: Metric = Metric {
+    name: "roadstead_storage_chunk_lookups",
+    unit: "",
+    help: "Reads by use of the memory tier: hit, load, file (from a verified file), block (no memory for a chunk), squeezed (none for a block).",
+};
+const CAPABILITY: Metric = Metric {
+    name: "roadstead_storage_capability",
+    unit: "",
+    help: "Capabilities of the object store that the start detected: 1 if present, 0 if not.",
+};
+const DISK_EVENTS: Metric =
+    Metric { name: "roadstead_storage_disk_events", unit: "", help: "Reads, failures and evictions of the disk tier." };
+const DISK: Metric =
+    Metric { name: "roadstead_storage_disk", unit: "By", help: "Used space and limit of the disk tier." };
+const MEMORY: Metric =
+    Metric { name: "roadstead_storage_memory", unit: "By", help: "Memory use of blob storage by purpose." };
 
-/// From a memory hit (microseconds) to a slow cloud store.
+struct Metric {
+    name: &'static str,
+    /// Empty for a plain number.
+    unit: &'static str,
+    help: &'static str,
+}
+
+/// Returns the builder of an instrument with the name, unit and help text of a [`Metric`]. OpenTelemetry's builders share
+/// no trait, so this cannot be a function.
+macro_rules! instrument {
+    ($meter:ident.$kind:ident($metric:ident)) => {
+        $meter.$kind($metric.name).with_unit($metric.unit).with_description($metric.help)
+    };
+}
+
+/// Histogram bounds in seconds, from a memory hit (microseconds) to a slow cloud store.
 const DURATION_BOUNDS: [f64; 14] =
     [0.000_05, 0.000_2, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0, 30.0];
 
@@ -55,21 +93,9 @@ impl TierMetrics {
     pub(crate) fn new(meter: &Meter, tier: &'static str) -> Self {
         Self {
             tier,
-            operations: meter
-                .u64_counter(OPERATIONS)
-                .with_description("Operations on blob storage by tier, operation and outcome.")
-                .build(),
-            transferred: meter
-                .u64_counter(TRANSFERRED)
-                .with_description("Bytes read from and written to blob storage by tier and operation.")
-                .with_unit("By")
-                .build(),
-            duration: meter
-                .f64_histogram(DURATION)
-                .with_description("Time to the first byte of a get, and to the end of any other operation.")
-                .with_unit("s")
-                .with_boundaries(DURATION_BOUNDS.to_vec())
-                .build(),
+            operations: instrument!(meter.u64_counter(OPERATIONS)).build(),
+            transferred: instrument!(meter.u64_counter(TRANSFERRED)).build(),
+            duration: instrument!(meter.f64_histogram(DURATION)).with_boundaries(DURATION_BOUNDS.to_vec()).build(),
         }
     }
 
@@ -96,18 +122,18 @@ fn operation_label(operation: Operation) -> KeyValue {
     KeyValue::new("operation", operation.name())
 }
 
-/// How a read used the memory tier.
+/// How a read used the in-memory cache of blob chunks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lookup {
     /// The chunk was in memory.
     Hit,
     /// The chunk was loaded into memory.
     Load,
-    /// The memory tier was full, and the chunk was read from a verified file.
+    /// The in-memory cache was full, and the chunk was read directly from a local file that was verified earlier.
     File,
-    /// There was no memory for a chunk, so one block was read.
+    /// There was no memory to hold a whole 4 MiB chunk, so only one 256 KiB block of it was read.
     Block,
-    /// There was no memory for a consumer to hold a block, so a small copy was returned.
+    /// The memory budget for unsent blocks was used up, so the consumer got a small copy instead of a whole block.
     Squeezed,
 }
 
@@ -136,12 +162,7 @@ impl MemoryMetrics {
             let budget = budget.clone();
             observe_memory(meter, purpose, move || budget.used());
         }
-        let lookups = meter
-            .u64_counter(LOOKUPS)
-            .with_description(
-                "Reads by use of the memory tier: hit, load, file (from a verified file), block (no memory for a chunk), squeezed (none for a block).",
-            )
-            .build();
+        let lookups = instrument!(meter.u64_counter(LOOKUPS)).build();
         Self { lookups }
     }
 
@@ -157,16 +178,16 @@ impl MemoryMetrics {
     }
 }
 
-/// What happened to a read, a write or a file of the disk tier.
+/// What happened to a read, a write or a file of the local disk cache.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum DiskEvent {
     Hit,
     Miss,
-    /// The bucket was faster.
+    /// A disk read was so slow that the bucket answered first.
     Slow,
     /// A file was missing, unreadable or changed.
     Damaged,
-    /// There was no room, or too much waited to be written.
+    /// An object was not cached: there was no room, or too many chunks were waiting to be written.
     NotKept,
     WriteFailed,
     Evicted,
@@ -179,15 +200,15 @@ pub(crate) struct DiskMetrics {
 }
 
 impl DiskMetrics {
-    /// In the order of [`DiskEvent`].
+    /// The label values, in the order of the variants of [`DiskEvent`].
     const EVENTS: [&str; 7] = ["hit", "miss", "slow", "damaged", "not_kept", "write_failed", "evicted"];
 
     pub(crate) fn new(meter: &Meter) -> Self {
-        let events =
-            meter.u64_counter(DISK_EVENTS).with_description("Reads, failures and evictions of the disk tier.").build();
-        Self::EVENTS.into_iter().for_each(|event| events.add(0, &[KeyValue::new("event", event)]));
-        let bytes =
-            meter.u64_gauge(DISK).with_description("Used space and limit of the disk tier.").with_unit("By").build();
+        let events = instrument!(meter.u64_counter(DISK_EVENTS)).build();
+        for event in Self::EVENTS {
+            events.add(0, &[KeyValue::new("event", event)]);
+        }
+        let bytes = instrument!(meter.u64_gauge(DISK)).build();
         Self { events, bytes }
     }
 
@@ -208,9 +229,7 @@ pub(crate) fn observe_checksums(meter: &Meter, checksums: ChecksumMemory) {
 
 /// Exports the detected capabilities of the object store. Untested ones have no time series.
 pub(crate) fn observe_capabilities(meter: &Meter, capabilities: Capabilities) {
-    meter
-        .u64_observable_gauge(CAPABILITY)
-        .with_description("Capabilities of the object store that the start detected: 1 if present, 0 if not.")
+    instrument!(meter.u64_observable_gauge(CAPABILITY))
         .with_callback(move |gauge| {
             for (name, answer) in
                 capabilities.each().into_iter().filter(|(_, answer)| *answer != CapabilityAnswer::Unknown)
@@ -222,10 +241,7 @@ pub(crate) fn observe_capabilities(meter: &Meter, capabilities: Capabilities) {
 }
 
 fn observe_memory(meter: &Meter, purpose: &'static str, used: impl Fn() -> u64 + Send + Sync + 'static) {
-    meter
-        .u64_observable_gauge(MEMORY)
-        .with_description("Memory use of blob storage by purpose.")
-        .with_unit("By")
+    instrument!(meter.u64_observable_gauge(MEMORY))
         .with_callback(move |gauge| gauge.observe(used(), &[KeyValue::new("purpose", purpose)]))
         .build();
 }

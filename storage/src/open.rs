@@ -3,9 +3,8 @@
 //! ```text
 //! metered "store"        counts all calls, including memory hits
 //!   memory tier          chunks in memory; loads each chunk once for all concurrent readers, from the disk tier if that has it
-//!     verified           below memory, which puts bypass; above the object tier, whose commit waits for the digest check
-//!       metered "object" counts the calls that reach the store: the difference is what memory saved
-//!         object         parts, checksums, commit; verifies blocks when they are read
+//!     metered "object"   counts the calls that reach the store: the difference is what memory saved
+//!       object           parts, checksums, commit; verifies blocks when they are read
 //! ```
 //!
 //! The bucket of another region is read through `metered "region"` over `object` only.
@@ -17,15 +16,16 @@ use futures::future::BoxFuture;
 use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 use opentelemetry::metrics::Meter;
+use roadstead_proto::limits;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::blob::BlobStore;
 use crate::checksums::ChecksumKeys;
+use crate::cloud::breaker::BUCKET_PROBE_EVERY;
 use crate::cloud::capabilities::{self, Capabilities, CapabilityAnswer, UnusableStore};
-use crate::cloud::client::{self, Client, ClientError};
+use crate::cloud::credentials_and_retries::{self, Client, ClientError};
 use crate::config::{Backend, CHECKSUM_MEMORY_MIN, Cloud, Config, ConfigError};
-use crate::digest_check::VerifiedStore;
 use crate::disk_tier::DiskTier;
 use crate::error::{Operation, StorageErrorKind, with_causes};
 use crate::free_space::FreeSpaceFloor;
@@ -36,11 +36,6 @@ use crate::object::{self, ClusterObjects, ObjectTier, Segments};
 
 /// How long a start waits for the checks of a bucket. They continue in the background.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
-/// Pause before the checks are repeated.
-const CHECK_PAUSE: Duration = Duration::from_secs(1);
-/// The same if the probes of the capabilities failed, which are some ten requests.
-const CHECK_PAUSE_AFTER_PROBES: Duration = Duration::from_secs(10);
-const CHECK_LOGGED_EVERY: Duration = Duration::from_secs(60);
 
 /// Why storage did not open.
 #[derive(Debug, thiserror::Error)]
@@ -75,7 +70,7 @@ pub enum CloudError {
 }
 
 impl CloudError {
-    /// Whether a request failed without a refusal.
+    /// Whether a request failed because the bucket is unavailable, and not because it refused the request.
     fn is_unavailable(&self) -> bool {
         let (Self::Open(object::BackendError::Store(error))
         | Self::Unusable(UnusableStore::Failed { source: error, .. })) = self
@@ -89,9 +84,11 @@ impl CloudError {
 /// The opened storage.
 #[derive(Debug, Clone)]
 pub struct Opened {
-    /// The storage stack.
+    /// The blob store, with its caches and metrics.
     pub store: Arc<dyn BlobStore>,
-    /// The audit log in the same store. It bypasses the stack, so it is not cached in memory.
+    /// The local disk cache that `store` reads through. Downloads also write to it directly.
+    pub disk: Option<Arc<DiskTier>>,
+    /// The files of the audit log, in the same directory or bucket. They bypass the caches of `store`.
     pub segments: Segments,
     pub cluster_objects: ClusterObjects,
     /// The detected capabilities of a bucket. `None` for a directory, and for a bucket that is unavailable.
@@ -117,23 +114,21 @@ async fn open_backend(config: &Config, keys: &ChecksumKeys, meter: &Meter) -> Re
             let min_free_bytes = config.min_free_bytes;
             let options = object::Options { min_free_bytes, ..object::Options::local(upload_bytes, checksum_bytes) };
             let objects = ObjectTier::open_local(path, keys, options).await?;
-            let (segments, cluster_objects) = (objects.segments(), objects.cluster_objects());
-            Ok(Opened { store: stack(objects, config, meter).await, segments, cluster_objects, capabilities: None })
+            Ok(stack(objects, config, meter).await)
         }
         Backend::Cloud(cloud) => {
             let options = object::Options::cloud(upload_bytes, checksum_bytes);
             let opened = open_bucket(cloud, keys, options, meter).await;
             let (objects, capabilities) =
                 opened.map_err(|source| OpenError::Cloud { bucket: cloud.to_string(), source: Box::new(source) })?;
-            let (segments, cluster_objects) = (objects.segments(), objects.cluster_objects());
-            Ok(Opened { store: stack(objects, config, meter).await, segments, cluster_objects, capabilities })
+            Ok(Opened { capabilities, ..stack(objects, config, meter).await })
         }
     }
 }
 
-/// Opens the bucket of another region for reading. Sends no request yet, so that a start does not depend on that
-/// bucket, and needs only read credentials. There is no memory tier above it: blobs that are read are copied to this
-/// region and cached from there.
+/// Opens the bucket of another region for reading, which needs only read credentials. Sends no request yet, so that a
+/// start does not depend on that bucket. Its reads are not cached, because the blobs are copied to this region and
+/// cached from there.
 pub fn open_for_reading(cloud: &Cloud, keys: &ChecksumKeys, meter: &Meter) -> Result<Arc<dyn BlobStore>, OpenError> {
     Ok(region_stack(
         ObjectTier::for_reading(connect(cloud)?, keys, object::Options::cloud(0, CHECKSUM_MEMORY_MIN)),
@@ -155,25 +150,26 @@ pub fn open_backups(backend: &Backend, keys: &ChecksumKeys) -> Result<ClusterObj
 
 fn connect(cloud: &Cloud) -> Result<Arc<dyn ObjectStore>, OpenError> {
     let failed = |error: ClientError| OpenError::Cloud { bucket: cloud.to_string(), source: Box::new(error.into()) };
-    Ok(client::connect(cloud).map_err(failed)?.bucket.objects)
+    Ok(credentials_and_retries::connect(cloud).map_err(failed)?.bucket.objects)
 }
 
-/// The stack for the objects of another region: only verifies blocks and counts calls.
+/// Wraps the bucket of another region with metrics. It gets no caches.
 fn region_stack(objects: ObjectTier, meter: &Meter) -> Arc<dyn BlobStore> {
     Arc::new(MeteredStore::new(Arc::new(objects), "region", meter))
 }
 
-/// Opens a bucket, also during its outage. Only an answer that shows a wrong setting or an unusable store is an error.
+/// Opens a bucket. If it is unavailable, this succeeds too, and the checks are repeated in the background. It fails
+/// only if a response shows a wrong setting or an unusable store.
 async fn open_bucket(
     cloud: &Cloud,
     keys: &ChecksumKeys,
     options: object::Options,
     meter: &Meter,
 ) -> Result<(ObjectTier, Option<Capabilities>), CloudError> {
-    let client = client::connect(cloud)?;
+    let client = credentials_and_retries::connect(cloud)?;
     let objects = ObjectTier::of_bucket(client.bucket.clone(), keys, options);
     let bucket = cloud.to_string();
-    let http = client::plain_http(cloud)?;
+    let http = credentials_and_retries::plain_http(cloud)?;
     let check = BucketCheck { bucket, client, http, keys: keys.clone(), options, meter: meter.clone() };
     let cause = match tokio::time::timeout(CHECK_TIMEOUT, check.run(&check.client)).await {
         Ok(Ok(capabilities)) => return Ok((objects, Some(capabilities))),
@@ -193,7 +189,7 @@ async fn open_bucket(
 
 /// The checks that a bucket has to pass before it is used.
 struct BucketCheck {
-    /// Its URL, for the log.
+    /// The URL of the bucket, for the log.
     bucket: String,
     client: Client,
     http: reqwest::Client,
@@ -204,7 +200,8 @@ struct BucketCheck {
 
 impl BucketCheck {
     async fn run(&self, client: &Client) -> Result<Capabilities, CloudError> {
-        // The layout comes first, so that the probes do not write to a bucket with another one.
+        // The format version is checked first, so that the capability tests do not write to a bucket with an unknown
+        // format.
         ObjectTier::of_bucket(client.bucket.clone(), &self.keys, self.options).check_layout().await?;
         let capabilities = capabilities::detect(client, &self.http).await?;
         info!(bucket = %self.bucket, %capabilities, "detected the capabilities of the object store");
@@ -222,13 +219,15 @@ impl BucketCheck {
                 Err(error) => error,
             };
             let cause = with_causes(&error);
-            if logged_at.elapsed() >= CHECK_LOGGED_EVERY {
+            if logged_at.elapsed() >= limits::OUTAGE_WARNING_EVERY {
                 logged_at = Instant::now();
                 warn!(bucket = self.bucket, cause, "the bucket still cannot be used: nothing is stored");
             }
             self.client.breaker.set_unchecked(Some(cause));
+            // If only the single request for the format version failed, it is retried soon. The capability tests take
+            // about ten requests, so they are retried after a longer pause.
             let is_first_request = matches!(error, CloudError::Open(_));
-            tokio::time::sleep(if is_first_request { CHECK_PAUSE } else { CHECK_PAUSE_AFTER_PROBES }).await;
+            tokio::time::sleep(if is_first_request { BUCKET_PROBE_EVERY } else { limits::BUCKET_RETRY_PAUSE }).await;
         };
         if capabilities.signed_urls != CapabilityAnswer::Yes {
             objects.stop_signing();
@@ -237,8 +236,10 @@ impl BucketCheck {
     }
 }
 
-/// Builds the stack over an existing object tier.
-pub async fn stack(objects: ObjectTier, config: &Config, meter: &Meter) -> Arc<dyn BlobStore> {
+/// Adds the disk cache, the in-memory cache and the metrics to an opened directory or bucket.
+pub async fn stack(objects: ObjectTier, config: &Config, meter: &Meter) -> Opened {
+    let segments = objects.segments();
+    let cluster_objects = objects.cluster_objects();
     observe_checksums(meter, objects.checksum_memory());
     let disk = match &config.disk {
         Some(disk) => {
@@ -248,8 +249,8 @@ pub async fn stack(objects: ObjectTier, config: &Config, meter: &Meter) -> Arc<d
     };
     let files = objects.verified_files();
     let objects = Arc::new(MeteredStore::new(Arc::new(objects), "object", meter));
-    let verified = Arc::new(VerifiedStore::new(objects));
     let memory = Memory { memory_bytes: config.chunk_bytes(), reader_bytes: config.reader_bytes };
-    let tiered = Arc::new(TieredStore::new(verified, files, disk, memory, meter));
-    Arc::new(MeteredStore::new(tiered, "store", meter))
+    let tiered = Arc::new(TieredStore::new(objects, files, disk.clone(), memory, meter));
+    let store = Arc::new(MeteredStore::new(tiered, "store", meter));
+    Opened { store, disk, segments, cluster_objects, capabilities: None }
 }

@@ -1,7 +1,7 @@
-//! How a body is split into the parts of an upload (pure).
+//! Computes how a body is split into the parts of a multipart upload. Does no I/O.
 //!
-//! S3 and GCS take 10,000 parts, and a part is held in memory until it is written. So parts are as small as the size of the body
-//! permits. R2 requires parts of one size, so they have one size where that is possible.
+//! S3 and GCS accept at most 10,000 parts, and a part is held in memory until it is written. So parts are as small as
+//! the size of the body permits. Cloudflare R2 requires parts of equal size, so they are equal where that is possible.
 //!
 //! | size of the body | parts |
 //! |---|---|
@@ -17,11 +17,11 @@ pub const BUCKET_PART_BYTES: u64 = 8 << 20;
 /// Most parts of one upload (S3, GCS; Azure takes 50,000).
 const PARTS_MAX: u64 = 10_000;
 
-/// The bytes of the part that contains byte `at`. `smallest` is the size of the smallest parts, and `size` that of the body, if
-/// it is known. The last part is shorter than its range.
+/// The byte range of the upload part that contains byte `at`. `smallest` is the minimum part size, and `size` is the
+/// size of the body, if it is known. The range of the last part may extend beyond the body.
 pub fn part_at(smallest: u64, size: Option<u64>, at: u64) -> Range<u64> {
     let large = 8 * smallest;
-    // Runs of parts, by number and size, and the size of all parts after them.
+    // `runs` lists the first parts as (number of parts, size of each). `rest` is the size of all later parts.
     let (runs, rest): (&[(u64, u64)], u64) = match size {
         Some(size) if size <= PARTS_MAX * large => (&[], size.div_ceil(PARTS_MAX).max(smallest)),
         Some(size) => (&[(1000, large)], (size - 1000 * large).div_ceil(PARTS_MAX - 1000)),

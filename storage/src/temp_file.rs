@@ -14,10 +14,12 @@ use roadstead_proto::cache::entry::ObjectKey;
 use crate::checksums::ChecksumBuilder;
 use crate::free_space::FreeSpaceFloor;
 
-/// The unit in which readers verify a temporary file: the least that they read at once. The checksums take 1 MB of memory for each GB.
+/// The block size in which readers verify a temporary file, and so the least that they read at once. At this size, the
+/// checksums take 1 MB of memory for each GB.
 const READ_BLOCK_BYTES: usize = 16 * 1024;
 
-/// The file of a temporary file. Every writer of the store's directory can change it, so reads are verified.
+/// Read access to a `TempFile` while it is written. Any process that can write to the store's directory can change the
+/// file, so reads are verified.
 #[derive(Debug)]
 pub struct TempFileReader {
     inner: File,
@@ -48,8 +50,8 @@ impl TempFileReader {
     }
 }
 
-/// A temporary file. Its file is removed if it is dropped without a commit. The next start removes files that a killed
-/// process left.
+/// The file into which a body is written before it is committed as an object. It is removed if this value is dropped
+/// without a commit. The next start removes files that a killed process left.
 pub struct TempFile {
     key: ObjectKey,
     file: Arc<TempFileReader>,
@@ -151,7 +153,8 @@ impl TempFile {
         }
     }
 
-    /// Returns the guard that excludes other writers of the key, for a caller that may have to undo the commit.
+    /// Takes the lock guard that excludes other writers of this object's key. The caller keeps it for as long as it may
+    /// have to undo the commit.
     pub(crate) fn take_guard(&mut self) -> Option<Box<dyn Any + Send>> {
         self.guard.take()
     }

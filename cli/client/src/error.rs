@@ -1,32 +1,31 @@
-//! Why a command is invalid, and why it failed.
+//! The errors of the management commands. `InputError` is the part of `ClientError` for invalid flags and files.
 
 use std::path::PathBuf;
 
 use roadstead_cli_common::api::ApiError;
 use roadstead_cli_common::connection::ServerAccessError;
-use roadstead_cli_common::exit::OutputError;
+use roadstead_cli_common::exit::{FAILURE, OutputError, USAGE};
+use roadstead_proto::configuration::rule::RuleTextError;
 use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::text::shell_word;
 
 use crate::password;
 
 #[derive(Debug, thiserror::Error)]
-pub enum PlanError {
-    #[error(transparent)]
-    Connection(#[from] ServerAccessError),
+pub enum InputError {
     #[error(transparent)]
     Password(#[from] password::PasswordError),
-    /// An error that only one command has.
+    /// An error type that is specific to one command, and is defined in the module of that command.
     #[error(transparent)]
     Command(Box<dyn std::error::Error + Send + Sync>),
-    /// No setting to change was given.
+    /// An `update` command was run without any flag that changes a setting.
     #[error("no change is given; see `roadstead {0} --help`")]
     NoChange(&'static str),
     #[error(
         "--url is the address of Roadstead, and differs from ROADSTEAD_URL; give the URL of an upstream {0}, or change ROADSTEAD_URL"
     )]
     UrlOfUpstream(&'static str),
-    /// User name or password is missing.
+    /// Only one of the upstream's user name and password was given.
     #[error("only {0} is given; set both a user name and a password")]
     IncompleteCredentials(&'static str),
     #[error(
@@ -36,7 +35,9 @@ pub enum PlanError {
     #[error("cannot read the certificate authorities from {}", path.display())]
     Authorities { path: PathBuf, source: std::io::Error },
     #[error("cannot read standard input")]
-    Input(#[source] std::io::Error),
+    Stdin(#[source] std::io::Error),
+    #[error("`{0}` {1}")]
+    Rule(String, RuleTextError),
     #[error(
         "the text has no request ID, no image and no known message of a client; give the image instead, such as alpine:3.20"
     )]
@@ -47,23 +48,24 @@ pub enum PlanError {
 
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    #[error("the operating system refused to start a thread")]
-    Threads(#[source] std::io::Error),
+    #[error(transparent)]
+    Input(#[from] InputError),
+    #[error(transparent)]
+    Access(#[from] ServerAccessError),
     #[error(transparent)]
     Unprinted(#[from] OutputError),
     #[error(transparent)]
     Api(#[from] ApiError),
     #[error(transparent)]
     Find(#[from] FindError),
-    /// An error that only one command has.
+    /// An error type that is specific to one command, and is defined in the module of that command.
     #[error(transparent)]
     Command(Box<dyn std::error::Error + Send + Sync>),
     #[error(transparent)]
     Terraform(#[from] roadstead_terraform::Failure),
-    /// Deletions need to be confirmed.
+    /// `apply --prune` would delete this number of objects, and `--yes` is not set.
     #[error("{0} objects would be deleted, and nothing was changed; check the lines with -, and confirm with --yes")]
     Unconfirmed(usize),
-    /// The connection test failed.
     #[error(
         "the connection test failed: {0}; `roadstead upstream update` corrects the address, the credentials or the authority"
     )]
@@ -85,7 +87,8 @@ pub enum ClientError {
          fetches them"
     )]
     NotRepaired(u64),
-    /// Long work, and why it ended early.
+    /// A long operation, such as a garbage collection, ended early. The fields are the name of the operation and the
+    /// reason.
     #[error("{0} has ended early: {1}; run the command again")]
     Interrupted(&'static str, String),
     #[error("upstream {0} has no user name, which the password needs; set it with --username")]
@@ -116,6 +119,13 @@ pub enum ClientError {
     FailedChecks(usize),
 }
 
+impl ClientError {
+    /// [`USAGE`] if the command line, a file or the environment is invalid, and otherwise [`FAILURE`].
+    pub fn exit_code(&self) -> u8 {
+        if matches!(self, Self::Input(_) | Self::Access(_)) { USAGE } else { FAILURE }
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum FindError {
     #[error("there is no {kind} `{name}`{advice}")]
@@ -124,10 +134,10 @@ pub enum FindError {
     Several { kind: &'static str, name: String, names: String },
     #[error("upstream `{name}` belongs to group `{group}`, and only that group or an admin can do this")]
     Shared { name: String, group: String },
-    /// The token sees no registry.
+    /// No virtual registry exists, or none that the caller's API token can see.
     #[error("there is no registry yet; create one with `roadstead registry create NAME`")]
     NoRegistry,
-    /// No registry was named, and the token sees several.
+    /// `--registry` is not set, and the caller can see several registries, so none can be chosen by default.
     #[error("there are several registries: {0}; select one with --registry")]
     Ambiguous(String),
 }

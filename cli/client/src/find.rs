@@ -11,10 +11,10 @@ pub(super) use crate::names::Named;
 use crate::names::{self, Names};
 use roadstead_cli_common::text_forms::shown;
 
-/// Returns the object with all its API fields.
+/// Fetches a registry or an upstream by its ID or name.
 pub(super) async fn find<T: Named>(api: &Api, name: &str) -> Result<Received<T>, ClientError> {
     let action = format!("find {} {}", T::KIND, shown(name));
-    // Digits are always a number, never a name.
+    // An argument that consists of digits is always an ID, never a name.
     if let Ok(id) = name.parse() {
         return Ok(api.call(action, T::SHOW.id(id)).await?);
     }
@@ -23,7 +23,8 @@ pub(super) async fn find<T: Named>(api: &Api, name: &str) -> Result<Received<T>,
     Ok(all.take(index))
 }
 
-/// Returns the number of an object.
+/// Returns the ID of a registry or an upstream that the user gave by ID or by name. Only a name needs a request to the
+/// server.
 pub(super) async fn number<T: Named>(api: &Api, name: &str) -> Result<u64, ClientError> {
     match name.parse() {
         Ok(number) => Ok(number),
@@ -31,7 +32,7 @@ pub(super) async fn number<T: Named>(api: &Api, name: &str) -> Result<u64, Clien
     }
 }
 
-/// An object that a command is about. It is displayed by its name.
+/// The registry or upstream that a command acts on. Requests use its ID, and messages show its name.
 #[derive(Debug)]
 pub(super) struct Identified {
     pub(super) id: u64,
@@ -44,7 +45,7 @@ impl fmt::Display for Identified {
     }
 }
 
-/// Returns the number and the name of an object that is given by one of them.
+/// Returns both the ID and the display name of an object that the user gave by ID or by name.
 pub(super) async fn identify<T: Named>(api: &Api, name: &str) -> Result<Identified, ClientError> {
     let Ok(id) = name.parse() else {
         return Ok(Identified { id: find::<T>(api, name).await?.id(), name: shown(name) });
@@ -53,7 +54,8 @@ pub(super) async fn identify<T: Named>(api: &Api, name: &str) -> Result<Identifi
     Ok(Identified { id, name: names::name(&labels, id) })
 }
 
-/// Returns the selected registry. The default is number 1, which the first start creates, or the only one that the token sees.
+/// Fetches the registry that `--registry` names. Without that flag, returns registry 1, which the server creates on its
+/// first start, or else the only registry that the caller can see.
 pub(super) async fn registry(api: &Api, name: Option<&str>) -> Result<Received<FullRegistry>, ClientError> {
     if let Some(name) = name {
         return find(api, name).await;
@@ -63,7 +65,8 @@ pub(super) async fn registry(api: &Api, name: Option<&str>) -> Result<Received<F
     Ok(all.take(index))
 }
 
-/// Reads the prefixes of registries in the names of images.
+/// Parses image names that may begin with the server's host and the prefix of a virtual registry, as in
+/// `cache.example/ci/library/alpine`.
 pub(super) struct ImageNames<'a> {
     api: &'a Api,
     pub(super) registries: Vec<FullRegistry>,
@@ -74,7 +77,9 @@ impl<'a> ImageNames<'a> {
         Ok(Self { api, registries: api.list("list registries", v1::LIST_REGISTRIES.unfiltered()).await?.into_value() })
     }
 
-    /// The image with the registry of its prefix. An unknown host that no registry mirrors may be another name of the server.
+    /// Parses an image name. If its path begins with the prefix of a virtual registry, that registry is recorded in the
+    /// result. The name may begin with an unknown host, which may be another DNS name of this server. The prefix is
+    /// recognised after such a host too, unless an upstream mirrors the host.
     pub(super) fn parse(&self, text: &str) -> Option<ImageReference> {
         let image: ImageReference = self.api.without_own_host(text).parse().ok()?;
         let mut mirrored = self.registries.iter().flat_map(|registry| &registry.mirrors);
@@ -86,7 +91,9 @@ impl<'a> ImageNames<'a> {
         Some(image.with_prefix(registry_of).unwrap_or(image))
     }
 
-    /// The registry that is `selected`, else that of the first name with a prefix; and the names as that registry reads them.
+    /// Chooses the virtual registry for a list of image names: `selected` if set, else the registry whose prefix
+    /// appears first in `names`, else the default. Also returns the names without the server's host and that registry's
+    /// prefix.
     pub(super) async fn in_registry(
         &self,
         selected: Option<String>,
@@ -115,7 +122,8 @@ fn default_position(all: &[FullRegistry], names: &Names) -> Result<usize, FindEr
     }
 }
 
-/// Finds an object by its name, or else by a label such as `team-a/hub`.
+/// Returns the index in `all` of the object with this name. If none has it, tries names that are qualified with the
+/// group, such as `team-a/hub`.
 fn position<T: Named>(all: &[T], name: &str, names: &Names) -> Result<usize, FindError> {
     let mut matches: Vec<usize> = (0..all.len()).filter(|index| all[*index].name() == name).collect();
     if matches.is_empty() {
@@ -139,6 +147,12 @@ fn listed<T: Named>(all: &[T], indexes: impl IntoIterator<Item = usize>, names: 
     let labels = names.labels(all);
     let name = |index: usize| format!("`{}`", names::name(&labels, all[index].id()));
     indexes.into_iter().map(name).collect::<Vec<_>>().join(", ")
+}
+
+/// The ID of the registry that `--registry` names, if it is given.
+pub(crate) async fn registry_id(api: &Api, name: Option<String>) -> Result<Option<u64>, ClientError> {
+    let Some(name) = name else { return Ok(None) };
+    Ok(Some(find::<FullRegistry>(api, &name).await?.id()))
 }
 
 #[cfg(test)]

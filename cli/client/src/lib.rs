@@ -1,7 +1,7 @@
 //! The management commands, which use the API of a running server.
 //!
-//! A command runs in two phases. [`plan`] reads and validates everything local: flags, files, variables and standard input. [`run`]
-//! then calls the server. Results go to standard output, progress to standard error.
+//! A command reads and validates its local input before it calls the server: flags, files, variables and standard
+//! input. Results go to standard output, progress to standard error.
 
 mod commands;
 mod error;
@@ -21,13 +21,11 @@ use commands::{
     adoption, apply, audit, cache, client_config, doctor, export, group, image, key, login, registry, rule, status,
     tag, token, upstream, usage, why,
 };
-pub use error::{ClientError, PlanError};
+pub use error::{ClientError, InputError};
 use output::CommandOutput;
 use roadstead_cli_common::api::Api;
-use roadstead_cli_common::arguments::Format;
-use roadstead_cli_common::connection::{Connection, ServerAccess, server_url};
+use roadstead_cli_common::connection::{Connection, ServerAccess};
 use roadstead_cli_common::exit::print;
-use roadstead_cli_common::saved_logins::Login;
 pub use runtimes::containerd::hosts_toml;
 
 /// The end of the help text of every command.
@@ -40,7 +38,7 @@ Environment:
 
 Exit codes: 0 success; 1 failure; 64 the command line, a file or the environment is invalid.";
 
-/// The commands, as typed.
+/// The management commands, as parsed from the command line.
 #[derive(Debug, clap::Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "a process has one")]
 pub enum Command {
@@ -53,9 +51,6 @@ pub enum Command {
     /// List, explain, download and delete cached images
     #[command(after_help = AFTER_HELP)]
     Image(Of<image::Command>),
-    /// The same as `image list`
-    #[command(hide = true, after_help = AFTER_HELP)]
-    Images(Flat<image::ListFlags>),
     /// Show who pulled and changed what
     #[command(long_about = audit::LONG_ABOUT, after_help = AFTER_HELP)]
     Audit(Flat<audit::Flags>),
@@ -133,121 +128,72 @@ pub struct Flat<F: clap::Args> {
 #[derive(Debug, clap::Args)]
 pub struct NoFlags {}
 
-/// The task, the server and the output format.
-#[derive(Debug)]
-pub struct Plan {
-    connection: Connection,
-    format: Format,
-    task: Task,
+impl Command {
+    fn access(&self) -> &ServerAccess {
+        match self {
+            Self::Status(Flat { access, .. })
+            | Self::Ui(Flat { access, .. })
+            | Self::Image(Of { access, .. })
+            | Self::Audit(Flat { access, .. })
+            | Self::Group(Of { access, .. })
+            | Self::Registry(Of { access, .. })
+            | Self::Upstream(Of { access, .. })
+            | Self::Rule(Of { access, .. })
+            | Self::Tag(Of { access, .. })
+            | Self::Adoption(Flat { access, .. })
+            | Self::Token(Of { access, .. })
+            | Self::Key(Of { access, .. })
+            | Self::Cache(Of { access, .. })
+            | Self::Why(Flat { access, .. })
+            | Self::Usage(Of { access, .. })
+            | Self::Apply(Flat { access, .. })
+            | Self::Export(Flat { access, .. })
+            | Self::ClientConfig(Flat { access, .. })
+            | Self::Login(Flat { access, .. })
+            | Self::Logout(Flat { access, .. })
+            | Self::Doctor(Flat { access, .. }) => access,
+        }
+    }
 }
 
-/// All files and variables that the task needs have been read.
-#[derive(Debug)]
-enum Task {
-    Status,
-    Ui,
-    Image(image::Command),
-    Audit(audit::Flags),
-    Group(group::Command),
-    Registry(registry::Command),
-    Upstream(upstream::Task),
-    Rule(rule::Command),
-    Tag(tag::Command),
-    Adoption(adoption::Flags),
-    Token(token::Command),
-    Key(key::Command),
-    Cache(cache::Command),
-    Why(why::Task),
-    Usage(usage::Command),
-    Apply(apply::Task),
-    Export(export::Flags),
-    ClientConfig(client_config::Flags),
-    Login(Login, login::UserFiles),
-    Logout(login::UserFiles),
-    Doctor(doctor::Task),
-}
-
-/// Validates the command. Reads files, variables and standard input.
-pub fn plan(command: Command, variable: impl Fn(&str) -> Option<OsString>) -> Result<Plan, PlanError> {
-    let (access, task) = match command {
-        // It uses no token that the user has not given now.
-        Command::Login(command) => {
-            let (login, files) = login::plan(&command.access, &variable)?;
-            let connection = Connection::of_login(login.clone())?;
-            return Ok(Plan { connection, format: command.access.output, task: Task::Login(login, files) });
+/// Executes the command and prints the result.
+#[tokio::main(flavor = "current_thread")]
+pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) -> Result<(), ClientError> {
+    let access = command.access().clone();
+    let api = || -> Result<Api, ClientError> { Ok(Api::new(Connection::find(access.clone(), &variable)?)?) };
+    let unprinted = Cell::new(None);
+    let say = |output: CommandOutput| {
+        if let Err(error) = print(&output.shown(access.output)) {
+            unprinted.set(Some(error));
         }
-        // Needs no token: the file of the login may have been deleted.
-        Command::Logout(command) => {
-            let url = server_url(command.access.url.as_deref(), &variable)?;
-            let files = login::UserFiles::of(&url, &variable)?;
-            let connection = Connection::of_login(Login { url, token: None, ca: None })?;
-            return Ok(Plan { connection, format: command.access.output, task: Task::Logout(files) });
-        }
-        Command::Status(command) => (command.access, Task::Status),
-        Command::Ui(command) => (command.access, Task::Ui),
-        Command::Image(command) => (command.access, Task::Image(command.command)),
-        Command::Images(command) => (command.access, Task::Image(image::Command::List(command.flags))),
-        Command::Audit(command) => (command.access, Task::Audit(command.flags)),
-        Command::Group(command) => (command.access, Task::Group(command.command)),
-        Command::Registry(command) => (command.access, Task::Registry(registry::checked(command.command)?)),
-        Command::Upstream(command) => {
-            upstream::check_url_flag(&command.command, &command.access, &variable)?;
-            (command.access, Task::Upstream(upstream::plan(command.command, &variable)?))
-        }
-        Command::Rule(command) => (command.access, Task::Rule(command.command)),
-        Command::Tag(command) => (command.access, Task::Tag(command.command)),
-        Command::Adoption(command) => (command.access, Task::Adoption(command.flags)),
-        Command::Token(command) => (command.access, Task::Token(command.command)),
-        Command::Key(command) => (command.access, Task::Key(command.command)),
-        Command::Cache(command) => (command.access, Task::Cache(command.command)),
-        Command::Why(command) => (command.access, Task::Why(why::plan(command.flags)?)),
-        Command::Usage(command) => (command.access, Task::Usage(command.command)),
-        Command::Apply(command) => (command.access, Task::Apply(apply::plan(command.flags, &variable)?)),
-        Command::Export(command) => (command.access, Task::Export(command.flags)),
-        Command::ClientConfig(command) => (command.access, Task::ClientConfig(command.flags)),
-        Command::Doctor(command) => (command.access, Task::Doctor(doctor::plan(command.flags, &variable))),
     };
-    let format = access.output;
-    Ok(Plan { connection: Connection::find(access, &variable)?, format, task })
-}
-
-/// Executes the task and prints the result.
-pub fn run(plan: Plan) -> Result<(), ClientError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(ClientError::Threads)?;
-    runtime.block_on(async {
-        let api = Api::new(plan.connection)?;
-        let format = plan.format;
-        let unprinted = Cell::new(None);
-        let say = |answer: CommandOutput| {
-            if let Err(error) = print(&answer.shown(format)) {
-                unprinted.set(Some(error));
-            }
-        };
-        match plan.task {
-            Task::Status => say(status::run(&api).await?),
-            Task::Ui => say(login::ui::run(&api).await?),
-            Task::Image(command) => image::run(&api, command, say).await?,
-            Task::Audit(flags) => say(audit::run(&api, flags).await?),
-            Task::Group(command) => say(group::run(&api, command).await?),
-            Task::Registry(command) => say(registry::run(&api, command).await?),
-            Task::Upstream(task) => upstream::run(&api, task, say).await?,
-            Task::Rule(command) => say(rule::run(&api, command).await?),
-            Task::Tag(command) => say(tag::run(&api, command).await?),
-            Task::Adoption(flags) => say(adoption::run(&api, flags).await?),
-            Task::Token(command) => say(token::run(&api, command).await?),
-            Task::Key(command) => say(key::run(&api, command).await?),
-            Task::Cache(command) => cache::run(&api, command, say).await?,
-            Task::Why(task) => why::run(&api, task, say).await?,
-            Task::Usage(command) => say(usage::run(&api, command).await?),
-            Task::Apply(task) => apply::run(&api, &task, say).await?,
-            Task::Export(flags) => say(export::run(&api, &flags).await?),
-            Task::ClientConfig(flags) => say(client_config::run(&api, flags).await?),
-            Task::Login(login, files) => say(login::run(&api, &login, &files).await?),
-            Task::Logout(files) => say(login::end(&files)?),
-            Task::Doctor(task) => doctor::run(&api, &task, say).await?,
+    match command {
+        Command::Status(_) => say(status::run(&api()?).await?),
+        Command::Ui(_) => say(login::ui::run(&api()?).await?),
+        Command::Image(Of { command, .. }) => image::run(&api()?, command, say).await?,
+        Command::Audit(Flat { flags, .. }) => say(audit::run(&api()?, flags).await?),
+        Command::Group(Of { command, .. }) => say(group::run(&api()?, command).await?),
+        Command::Registry(Of { command, .. }) => say(registry::run(&api()?, command).await?),
+        Command::Upstream(Of { command, .. }) => {
+            upstream::check_url_flag(&command, &access, &variable)?;
+            upstream::run(&api()?, command, &variable, say).await?;
         }
-        unprinted.take().map_or(Ok(()), |error| Err(error.into()))
-    })
+        Command::Rule(Of { command, .. }) => say(rule::run(&api()?, command).await?),
+        Command::Tag(Of { command, .. }) => say(tag::run(&api()?, command).await?),
+        Command::Adoption(Flat { flags, .. }) => say(adoption::run(&api()?, flags).await?),
+        Command::Token(Of { command, .. }) => say(token::run(&api()?, command).await?),
+        Command::Key(Of { command, .. }) => say(key::run(&api()?, command).await?),
+        Command::Cache(Of { command, .. }) => cache::run(&api()?, command, say).await?,
+        Command::Why(Flat { flags, .. }) => why::run(&api()?, flags, say).await?,
+        Command::Usage(Of { command, .. }) => say(usage::run(&api()?, command).await?),
+        Command::Apply(Flat { flags, .. }) => apply::run(&api()?, flags, &variable, say).await?,
+        Command::Export(Flat { flags, .. }) => say(export::run(&api()?, &flags).await?),
+        Command::ClientConfig(Flat { flags, .. }) => say(client_config::run(&api()?, flags).await?),
+        Command::Login(_) => say(login::run(&access, &variable).await?),
+        Command::Logout(_) => say(login::logout(&access, &variable)?),
+        Command::Doctor(Flat { flags, .. }) => doctor::run(&api()?, flags, &variable, say).await?,
+    }
+    unprinted.take().map_or(Ok(()), |error| Err(error.into()))
 }
 
 #[cfg(test)]
@@ -265,7 +211,9 @@ mod tests {
                 let id = argument.get_id().as_str();
                 assert!(!of_server.iter().any(|other| other == id), "{}: {id}", command.get_name());
             }
-            command.get_subcommands().for_each(|command| check(command, of_server));
+            for command in command.get_subcommands() {
+                check(command, of_server);
+            }
         }
         let access = ServerAccess::augment_args(clap::Command::new("access"));
         let of_server: Vec<String> = access.get_arguments().map(|one| one.get_id().to_string()).collect();

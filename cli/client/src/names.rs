@@ -1,7 +1,7 @@
-//! The names that commands print for the IDs in responses.
+//! Translates the IDs of groups, registries and upstreams in API responses into names for the output.
 //!
-//! They come from the lists that the token may read. So a name gets its group only if it repeats among those, and the names of
-//! other groups stay unknown.
+//! The names come from the lists that the caller may read. A name that occurs more than once is qualified with its
+//! group, as in `team-a/hub`. Objects that the caller cannot see are shown by ID.
 
 use std::collections::HashMap;
 
@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 
 use crate::output::cell;
 
-/// An object that commands accept by number or name.
+/// A kind of object, registry or upstream, that the user can give on the command line by ID or by name.
 pub(super) trait Named: DeserializeOwned {
     const KIND: &'static str;
     const LIST: Endpoint<(), GroupQuery, Vec<Self>>;
@@ -61,13 +61,14 @@ impl Named for FullUpstream {
     }
 }
 
-/// Heading and cell text of a column that may show names.
+/// A table column: its heading, and a function that renders a cell. The function gets `Names` to turn IDs into names.
 pub(super) type NamedColumn<T> = (&'static str, fn(&T, &Names) -> String);
 
-/// The names of groups, and those of registries and upstreams if they were added. An unknown object is shown by its number.
+/// Maps IDs to names. Registries and upstreams are known only after `with_registries` and `with_upstreams`. An unknown
+/// object is shown by its ID.
 #[derive(Debug, Default)]
 pub(super) struct Names {
-    /// That of the server, with its port.
+    /// The host of the server, with its port.
     host: String,
     groups: HashMap<u64, String>,
     registries: HashMap<u64, Label>,
@@ -77,6 +78,11 @@ pub(super) struct Names {
 impl Names {
     pub(super) fn new(groups: &[Group]) -> Self {
         Self { groups: groups.iter().map(|group| (group.id, group.path.clone())).collect(), ..Self::default() }
+    }
+
+    /// Fetches the names of all groups, registries and upstreams that the caller can see.
+    pub(super) async fn load(api: &Api) -> Result<Self, ApiError> {
+        Self::of_groups(api).await?.with_registries(api).await?.with_upstreams(api).await
     }
 
     pub(super) async fn of_groups(api: &Api) -> Result<Self, ApiError> {
@@ -91,7 +97,8 @@ impl Names {
         Ok(Self { upstreams: self.labels(&all::<FullUpstream>(api).await?), ..self })
     }
 
-    /// The labels of all objects of a kind, by ID.
+    /// Returns the display name of each object in `all`, by ID. Names that occur more than once are qualified with the
+    /// group.
     pub(super) fn labels<T: Named>(&self, all: &[T]) -> HashMap<u64, Label> {
         let path = |one: &T| self.groups.get(&one.group()).map_or("", String::as_str);
         Label::of_all(&all.iter().map(|one| (one.id(), path(one), one.name())).collect::<Vec<_>>())
@@ -105,7 +112,7 @@ impl Names {
         name(&self.registries, id)
     }
 
-    /// What clients write before the name of an image.
+    /// The text that clients put before an image name to pull through this registry, such as `cache.example/all/`.
     pub(super) fn pull_prefix(&self, registry: &FullRegistry) -> String {
         cell(format_args!("{}/{}/", self.host, registry.pull_prefix))
     }
@@ -122,23 +129,25 @@ impl Names {
         self.upstreams.contains_key(&id).then(|| self.upstream(id))
     }
 
-    /// Columns that use these names.
+    /// Converts columns whose cell functions need a `Names` into plain columns, by capturing `self`. The functions that
+    /// render tables take only plain columns.
     pub(super) fn columns<T>(&self, columns: &[NamedColumn<T>]) -> Vec<(&'static str, impl Fn(&T) -> String)> {
         columns.iter().map(|&(head, text)| (head, move |item: &T| text(item, self))).collect()
     }
 }
 
-/// All objects of a kind that the token may see.
+/// Fetches all registries, or all upstreams, that the caller's API token may see.
 pub(super) async fn all<T: Named>(api: &Api) -> Result<Received<Vec<T>>, ApiError> {
     api.list(format!("list each {}", T::KIND), T::LIST.unfiltered()).await
 }
 
-/// The name of an object, in a form that commands accept.
+/// Returns the name of the object `id` in a form that the user can pass to another command. Falls back to the ID.
 pub(super) fn name(labels: &HashMap<u64, Label>, id: u64) -> String {
     let Some(label) = labels.get(&id) else { return cell(id) };
-    // Commands take digits for a number.
+    // Commands read digits as an ID, so a numeric name is always qualified with its group.
     let name = if label.name.parse::<u64>().is_ok() { label.with_group() } else { label.to_string() };
-    // They would take it for an option, or for the object of another group that has named itself like this label.
+    // The ID is printed instead of a name that other commands would misread. That is a name that begins with `-`, like
+    // an option, or a qualified name such as `team-a/hub` that is also the plain name of another object.
     let is_taken = name != label.name && labels.values().any(|other| other.name == name);
     if is_taken || name.starts_with('-') { cell(id) } else { shown(&name) }
 }

@@ -10,14 +10,16 @@ use roadstead_cli_common::text_forms::{UNKNOWN, aligned, shown};
 pub(super) use roadstead_proto::text::size;
 use serde_json::Value;
 
-/// Result of a command in both formats.
+pub(super) const INCOMPLETE: &str = "A limit has cut the usage data, so the numbers are too low.\n";
+
+/// The result of a command, both as text and as JSON. `--output` selects which one is printed.
 #[derive(Debug)]
 pub(crate) struct CommandOutput {
     text: String,
     json: Value,
 }
 
-/// Heading and cell text of a column.
+/// A table column: its heading, and a function that renders the cell for an item.
 pub(super) type Column<T> = (&'static str, fn(&T) -> String);
 
 impl CommandOutput {
@@ -25,18 +27,19 @@ impl CommandOutput {
         Self { text: text.into(), json }
     }
 
-    /// A table with one row per item, or the text `none` for an empty list.
+    /// The output for a list: a table with one row per item. If the list is empty, the message in `none` is printed
+    /// instead.
     pub(super) fn list<T>(columns: &[(&str, impl Fn(&T) -> String)], items: Received<Vec<T>>, none: &str) -> Self {
         let text = if items.is_empty() { format!("{none}\n") } else { rows(columns, &items) };
         Self { text, json: items.into_json() }
     }
 
-    /// One line per property of an object.
+    /// The output for a single object: one line per column, with the heading followed by the value.
     pub(super) fn one<T>(columns: &[(&str, impl Fn(&T) -> String)], item: Received<T>) -> Self {
         Self { text: properties(columns, &item), json: item.into_json() }
     }
 
-    /// Appends to the text, not to the JSON.
+    /// Appends `more` to the text output. The JSON output is unchanged.
     pub(super) fn and(mut self, more: &str) -> Self {
         self.text.push_str(more);
         self
@@ -56,12 +59,24 @@ pub(super) fn rows<T>(columns: &[(&str, impl Fn(&T) -> String)], items: &[T]) ->
     aligned(&head, items.iter().map(|item| columns.iter().map(|(_, cell)| cell(item)).collect()))
 }
 
-fn properties<T>(columns: &[(&str, impl Fn(&T) -> String)], item: &T) -> String {
+/// Renders a blank line and a table of at most `limit` rows. If rows are left out, adds a hint about `--limit`. Returns
+/// an empty string if there are no rows.
+pub(super) fn table(head: &[&str], lines: impl ExactSizeIterator<Item = Vec<String>>, limit: usize) -> String {
+    let count = lines.len();
+    match count {
+        0 => String::new(),
+        _ if count <= limit => format!("\n{}", aligned(head, lines)),
+        _ => format!("\n{}`--limit {count}` lists all.\n", aligned(head, lines.take(limit))),
+    }
+}
+
+/// Renders one line per property of an object.
+pub(super) fn properties<T>(columns: &[(&str, impl Fn(&T) -> String)], item: &T) -> String {
     let width = columns.iter().map(|(head, _)| head.len()).max().unwrap_or(0);
     columns.iter().map(|(head, cell)| format!("{head:<width$}  {}\n", cell(item))).collect()
 }
 
-/// The progress of long work in one line of standard error, if that is a terminal.
+/// A progress bar for a long operation. It is drawn on standard error, and only if that is a terminal.
 pub(super) struct ProgressLine(ProgressBar);
 
 impl ProgressLine {
@@ -69,7 +84,7 @@ impl ProgressLine {
         Self(ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr()))
     }
 
-    /// Shows how many bytes are done. Without a total, only the text.
+    /// Shows a bar of the bytes that are done, followed by `text`. If `total` is 0, shows a spinner instead of the bar.
     pub(super) fn show(&self, done: u64, total: u64, text: String) {
         let template =
             if total > 0 { "{bar:30} {decimal_bytes}/{decimal_total_bytes}  {msg}" } else { "{spinner} {msg}" };
@@ -102,7 +117,11 @@ pub(super) fn yes_or_no(value: bool) -> String {
     if value { "yes" } else { "no" }.to_owned()
 }
 
-/// An image with its tag, or with the first twelve digits of its digest.
+pub(super) fn image(repository: &str, tag: Option<&str>) -> String {
+    cell(tag.map_or_else(|| format!("{repository} (by digest)"), |tag| format!("{repository}:{tag}")))
+}
+
+/// Formats an image for a table: `repository:tag`, or `repository@sha256:` with the first twelve digits of the digest.
 pub(super) fn short_image(repository: &str, reference: &str) -> String {
     cell(if reference.contains(':') {
         format!("{repository}@{}", reference.get(.."sha256:".len() + 12).unwrap_or(reference))
@@ -111,17 +130,17 @@ pub(super) fn short_image(repository: &str, reference: &str) -> String {
     })
 }
 
-/// Formats a time to the second.
+/// Formats a time for a table, without fractions of a second: `2027-01-15 08:00:00`.
 pub(super) fn time(at: &Time) -> String {
     seconds(at.as_str())
 }
 
-/// Formats a time, or returns the other text if there is none.
+/// Formats the time `at` for a table. Returns `otherwise` if `at` is `None`.
 pub(super) fn time_or(at: Option<&Time>, otherwise: &str) -> String {
     at.map_or_else(|| otherwise.to_owned(), time)
 }
 
-/// Removes the fraction of a second of an ISO 8601 time.
+/// Shortens an ISO 8601 time to the form `2027-01-15 08:00:00`, without the fraction of a second and the time zone.
 pub(super) fn seconds(text: &str) -> String {
     shown(&text.get(..19).unwrap_or(text).replace('T', " "))
 }

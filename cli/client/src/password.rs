@@ -1,4 +1,5 @@
-//! Reads passwords, never from the command line, which every user of a machine can read.
+//! Reads an upstream's password from standard input, a file or an environment variable. It is never taken from the
+//! command line, which every user of the machine can read.
 
 use std::ffi::OsString;
 use std::io::{self, Read as _};
@@ -8,7 +9,8 @@ use roadstead_cli_common::own_secrets;
 use roadstead_cli_common::upstream_table::{InvalidPassword, parse_password};
 use roadstead_proto::configuration::secret::Secret;
 
-/// Longer than any password. Limits an endless input.
+/// Maximum number of bytes to read from a file or standard input, in case the input never ends. Every password is
+/// shorter.
 const INPUT_MAX: u64 = 64 * 1024;
 
 // Not a doc comment: clap would print it instead of the description of the command that flattens this struct.
@@ -36,7 +38,8 @@ pub enum PasswordError {
     Input(#[source] io::Error),
     #[error("cannot read the password from the environment variable {0}, which is not set")]
     Variable(String),
-    /// The upstream's server would receive it.
+    /// The file or variable given for the password holds one of Roadstead's own secrets, such as the admin token. It is
+    /// refused, because a password is sent to the upstream.
     #[error(
         "{0} holds a secret of Roadstead itself, which must not be sent to another server; keep the upstream's password in a \
          variable or file of its own"
@@ -47,7 +50,8 @@ pub enum PasswordError {
 }
 
 impl PasswordFlags {
-    /// Where the password comes from. `None` if no source was named.
+    /// Describes for messages where the password is read from, such as `standard input`. `None` if no `--password-*`
+    /// flag is set.
     pub(super) fn source(&self) -> Option<String> {
         match (&self.password_file, &self.password_env) {
             _ if self.password_stdin => Some("standard input".to_owned()),
@@ -57,7 +61,7 @@ impl PasswordFlags {
         }
     }
 
-    /// Returns the password, or `None` if no source was named.
+    /// Reads the password from standard input, the file or the variable. `None` if no `--password-*` flag is set.
     pub(super) fn read(&self, variable: impl Fn(&str) -> Option<OsString>) -> Result<Option<Secret>, PasswordError> {
         let own = || PasswordError::Own(self.source().unwrap_or_default());
         let is_own_file = self.password_file.as_ref().is_some_and(|path| own_secrets::is_own_file(path, &variable));

@@ -1,5 +1,5 @@
-//! What commands say about upstreams of other groups. A token sees those that its registries use, but not their cache, and cannot
-//! change them.
+//! Handles upstreams that another group shares with the caller's group. The caller's token can list such an upstream,
+//! but can neither see its cache nor change it.
 
 use roadstead_api::{FullUpstream, Role, v1};
 use roadstead_cli_common::api::Api;
@@ -8,7 +8,8 @@ use crate::error::{ClientError, FindError};
 use crate::find::{Identified, Named as _, identify};
 use crate::names::{self, Names};
 
-/// The ID, the name and the group's path of each upstream that the token sees and does not own.
+/// Lists the upstreams that other groups share with the caller's group: the ID, the name and the path of the owning
+/// group. Empty for an admin, who has full access to all upstreams.
 pub(super) async fn of_other_groups(api: &Api) -> Result<Vec<(u64, String, String)>, ClientError> {
     let caller = api.call("find the token's group", v1::WHOAMI).await?;
     if caller.role == Role::Admin {
@@ -21,7 +22,7 @@ pub(super) async fn of_other_groups(api: &Api) -> Result<Vec<(u64, String, Strin
     Ok(shared.map(|one| (one.id(), names::name(&labels, one.id()), groups.group(one.group()))).collect())
 }
 
-/// Identifies an upstream for a command that only its own group may use.
+/// Looks up an upstream, and fails with an explanation if another group owns it.
 pub(super) async fn own_upstream(api: &Api, name: &str) -> Result<Identified, ClientError> {
     let upstream = identify::<FullUpstream>(api, name).await?;
     match of_other_groups(api).await?.into_iter().find(|(id, ..)| *id == upstream.id) {
@@ -30,7 +31,8 @@ pub(super) async fn own_upstream(api: &Api, name: &str) -> Result<Identified, Cl
     }
 }
 
-/// A paragraph about the caches that a command has left out. Empty if there are none.
+/// Builds a note for the user that lists the upstreams shared by other groups, whose caches the caller can neither list
+/// nor delete. Empty if there are none.
 pub(super) async fn note(api: &Api) -> Result<String, ClientError> {
     let shared = of_other_groups(api).await?;
     let shared: Vec<String> = shared.iter().map(|(_, name, group)| format!("`{name}` of group `{group}`")).collect();

@@ -1,11 +1,12 @@
-//! The sentence about an upstream that fails.
+//! Renders the message about a failing upstream, with its cause and a remedy.
 
 use roadstead_api::UpstreamFailure;
 use roadstead_proto::text::shell_word;
 
 use crate::output::{cell, time};
 
-/// What failed, and what to do next. `name` is a name that commands accept.
+/// Describes an upstream's failure and its remedy. The upstream's `name` appears in a suggested command, so it must be
+/// in a form that the command line accepts.
 pub(super) fn sentence(name: &str, failure: &UpstreamFailure) -> String {
     let UpstreamFailure { at, gateway, cause, refuses_credentials } = failure;
     let remedy = if *refuses_credentials {
@@ -24,7 +25,7 @@ pub(super) fn sentence(name: &str, failure: &UpstreamFailure) -> String {
     format!("upstream `{name}` fails: {} (at {}, gateway {}); {remedy}", cell(cause), time(at), cell(gateway))
 }
 
-/// The sentences about some upstreams, as a paragraph below a table.
+/// Renders one sentence for each failing upstream, as a paragraph to print below a table.
 pub(super) fn paragraph<'a>(failures: impl Iterator<Item = (String, &'a UpstreamFailure)>) -> String {
     let lines: Vec<String> = failures.map(|(name, failure)| format!("The {}.\n", sentence(&name, failure))).collect();
     if lines.is_empty() { String::new() } else { format!("\n{}", lines.concat()) }

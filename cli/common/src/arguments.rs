@@ -1,4 +1,4 @@
-//! Values of arguments in the form that the API takes.
+//! Types and parsers for command-line arguments that several commands share.
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 
@@ -14,7 +14,7 @@ pub enum Format {
     Json,
 }
 
-/// Accepts the names of an enum's values, which `--help` lists.
+/// A clap parser for an enum that accepts the name of each value in `all`. `--help` lists these names.
 pub fn named<T: Copy + Send + Sync + 'static>(
     all: &'static [T],
     name: fn(T) -> &'static str,

@@ -1,4 +1,6 @@
-//! Warns about a private upstream without `owns` before a public one, for `--check-config` and `doctor`.
+//! Warns of dependency confusion, for `--check-config` and `doctor`. If a private upstream is tried before a public
+//! one, a pull that the private upstream cannot answer may get a public image of the same name. The `owns` setting
+//! prevents this by reserving image names for one upstream.
 
 use roadstead_proto::configuration::upstream::UpstreamUrl;
 
@@ -14,12 +16,13 @@ const PUBLIC: [&str; 8] = [
     "registry.k8s.io",
 ];
 
-/// What the warning depends on.
+/// The properties of an upstream that decide whether its position in a registry risks dependency confusion.
 pub struct OrderedUpstream<'a> {
     pub name: &'a str,
     pub url: UpstreamUrl,
     pub has_credentials: bool,
-    /// Also if it is asked only under its host.
+    /// Whether the upstream is asked only for certain image names: those that match its `owns` patterns, or those that
+    /// begin with its host.
     pub owns_names: bool,
     pub is_hardened: bool,
 }
@@ -30,7 +33,7 @@ impl OrderedUpstream<'_> {
     }
 
     fn is_more_private_than(&self, later: &Self) -> bool {
-        // Most accounts at Docker Hub only raise the rate limit.
+        // Credentials suggest a private upstream, except at Docker Hub, where most accounts only raise the rate limit.
         if self.has_credentials && !self.url.is_docker_hub() {
             return later.is_well_known() || !later.has_credentials;
         }
@@ -38,7 +41,8 @@ impl OrderedUpstream<'_> {
     }
 }
 
-/// The warnings for the upstreams of a registry, which are given in lookup order.
+/// Returns the dependency confusion warnings for one registry. `upstreams` must be in the order in which a pull tries
+/// them.
 pub fn warnings<'a>(upstreams: impl Iterator<Item = OrderedUpstream<'a>>) -> Vec<String> {
     let asked_for_all: Vec<_> = upstreams.filter(|upstream| !upstream.owns_names).collect();
     let warning = |(at, private): (usize, &OrderedUpstream<'a>)| {

@@ -9,12 +9,12 @@ use clap::error::ErrorKind;
 
 use crate::text_forms::wrapped_help;
 
-/// Failure at run time.
+/// The exit code for a failure at run time.
 pub const FAILURE: u8 = 1;
 /// Invalid command line or configuration (`EX_USAGE` of sysexits.h): a restart does not help.
 pub const USAGE: u8 = 64;
 
-/// Exit code after `--help`, `--version` or an invalid command line.
+/// Prints the help, the version or the usage error that clap returned instead of a command, and returns the exit code.
 pub fn after_parsing(error: &clap::Error) -> ExitCode {
     let help = |is_terminal: bool| {
         let is_styled = is_terminal && std::env::var_os("NO_COLOR").is_none();
@@ -45,7 +45,7 @@ pub fn print(output: &impl Display) -> Result<(), OutputError> {
 
 /// Prints progress to standard error.
 pub fn progress(text: fmt::Arguments<'_>) {
-    // Standard error may be closed.
+    // A write error is ignored, because standard error may be closed.
     let _ = writeln!(io::stderr(), "{text}");
 }
 
@@ -83,7 +83,7 @@ pub fn sentence(error: &(dyn Error + 'static)) -> String {
         }
         source = cause.source();
     }
-    // The standard library appends the number of a system error to its text.
+    // Removes the ` (os error N)` that the standard library appends to the text of a system error.
     while let Some(start) = text.find(" (os error ")
         && let Some(length) = text[start..].find(')')
     {

@@ -1,4 +1,5 @@
-//! What the commands, the Terraform provider and the servers share: text forms of values, private files, and the connection to a server.
+//! What the commands, the Terraform provider and the servers share: text forms of values, private files, and the
+//! connection to a server.
 
 pub mod api;
 pub mod arguments;
@@ -10,4 +11,5 @@ pub mod private_file;
 pub mod private_folder;
 pub mod saved_logins;
 pub mod text_forms;
+pub mod time_limits;
 pub mod upstream_table;

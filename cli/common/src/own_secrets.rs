@@ -1,18 +1,20 @@
-//! Recognises the secrets of Roadstead itself. A file that is applied must not be able to choose one of them as the password of an
-//! upstream, whose server would receive it.
+//! Recognises Roadstead's own secrets, such as the admin token and bucket credentials. A configuration file must not be
+//! able to name one of them as the password of an upstream, because the secret would then be sent to that upstream.
 //!
-//! The server refuses its own tokens and keys too, wherever they come from.
+//! This is the check on the client side. The server also refuses its own tokens and keys as passwords of upstreams.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use roadstead_api::secret_parts::has_secret;
+use roadstead_api::embedded_secrets::has_secret;
 use roadstead_proto::configuration::secret::Secret;
 
-/// All variables that begin with this belong to Roadstead.
+/// Every environment variable whose name has this prefix is treated as Roadstead's own, and cannot supply an upstream's
+/// password.
 const PREFIX: &str = "ROADSTEAD_";
 
-/// The variables of Roadstead that contain a secret, and those with which it signs in to its bucket.
+/// The environment variables that contain a secret of Roadstead, including the cloud credentials for its storage
+/// bucket.
 const VARIABLES: [&str; 17] = [
     "ROADSTEAD_TOKEN",
     "ROADSTEAD_ADMIN_TOKEN",
@@ -33,7 +35,7 @@ const VARIABLES: [&str; 17] = [
     "IDENTITY_HEADER",
 ];
 
-/// Their URLs may contain a password.
+/// The proxy variables count as secrets, because a proxy URL may contain a password.
 const PROXY_VARIABLES: [&str; 3] = ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"];
 
 /// Variables that name a file with a secret.
@@ -49,19 +51,21 @@ const FILE_VARIABLES: [&str; 9] = [
     "GOOGLE_SERVICE_ACCOUNT",
 ];
 
-/// The secret files of a data directory, which the documentation uses as names elsewhere too.
+/// The names of the secret files in a server's data directory. A file with such a name counts as a secret in any
+/// directory, because the documentation suggests the same names for copies.
 const FILES: [&str; 2] = ["admin-token", "secret-key"];
 
-/// The end of the folder where `roadstead login` keeps tokens.
+/// The folder where `roadstead login` keeps tokens, relative to the user's configuration directory.
 pub(crate) const LOGINS: &str = "roadstead/logins";
 
 pub fn is_own_variable(name: &str) -> bool {
-    // The libraries for buckets ignore the case.
+    // Names are compared without case, because the object storage libraries read their variables that way.
     let name = name.to_ascii_uppercase();
     name.starts_with(PREFIX) || VARIABLES.iter().chain(&PROXY_VARIABLES).any(|own| *own == name)
 }
 
-/// The values of the variables of this process that contain a secret.
+/// Returns the values of those secret environment variables, such as `ROADSTEAD_ADMIN_TOKEN`, that are set for this
+/// process.
 pub fn of_environment() -> impl Iterator<Item = Secret> {
     VARIABLES.into_iter().filter_map(|name| std::env::var(name).ok()).map(|value| Secret::new(value.trim()))
 }
@@ -76,14 +80,15 @@ pub fn is_own_file(path: &Path, variable: &impl Fn(&str) -> Option<OsString>) ->
     has_own_name || is_login || FILE_VARIABLES.into_iter().any(is_named_by)
 }
 
-/// Whether a password contains the value of one of Roadstead's variables.
+/// Whether a password contains the value of one of Roadstead's secret environment variables, such as
+/// `ROADSTEAD_ADMIN_TOKEN`.
 pub fn is_own_secret(secret: &Secret, variable: &impl Fn(&str) -> Option<OsString>) -> bool {
     let is_contained =
         |name| variable(name).is_some_and(|value| has_secret(secret.expose(), value.to_string_lossy().trim()));
     VARIABLES.into_iter().any(is_contained)
 }
 
-/// Longer than any token. Prevents using a file as a token by accident.
+/// Maximum length of a token. It keeps the content of an unrelated file from being sent as a token by accident.
 pub(crate) const TOKEN_LENGTH_MAX: usize = 512;
 
 /// Whether a text can be sent as a token.

@@ -1,4 +1,5 @@
-//! Small files that are written completely and durably. Most are for this user only.
+//! Reads small files such as tokens and keys, and writes them atomically and durably. Most are accessible only to their
+//! owner.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Read as _, Write as _};
@@ -13,15 +14,16 @@ use rustix::process::geteuid;
 const OWNER_ONLY: u32 = 0o600;
 /// Read and write for the owner, read for others.
 const PUBLIC: u32 = 0o644;
-/// Larger than any of these files. Limits how much of a wrong file is read.
+/// Maximum number of bytes to read, in case the path names a large unrelated file. Every valid token or key file is
+/// smaller.
 const LENGTH_MAX: u64 = 64 * 1024;
 
-/// An existing file.
+/// The content of a secret file, such as a token or a key, and whether its permissions are too open.
 #[derive(Debug, PartialEq, Eq)]
 pub struct PrivateFile {
-    /// Without surrounding white space.
+    /// The text of the file, without leading and trailing white space.
     pub content: Secret,
-    /// Whether other users can read or write it.
+    /// Whether the file's mode grants any access to users other than its owner.
     pub open_to_others: bool,
 }
 
@@ -38,7 +40,8 @@ pub fn read(path: &Path) -> io::Result<Option<PrivateFile>> {
     Ok(Some(PrivateFile { content: Secret::new(text.trim()), open_to_others }))
 }
 
-/// Closes a secret file to other users. Returns what the operator has to know.
+/// Restricts a secret file that other users could access to mode 0600. Returns a warning for the operator in either
+/// case: that the secret was exposed, or that the mode could not be changed.
 pub fn close(path: &Path) -> String {
     match fs::set_permissions(path, Permissions::from_mode(OWNER_ONLY)) {
         Ok(()) => format!(
@@ -50,7 +53,7 @@ pub fn close(path: &Path) -> String {
     }
 }
 
-/// What to do about a secret file that other users can read.
+/// The warning about a secret file that other users can read, with the command that corrects it.
 pub fn exposed(path: &Path) -> String {
     format!(
         "other users of this machine can read or write {}; run: chmod 600 {}",
@@ -59,8 +62,8 @@ pub fn exposed(path: &Path) -> String {
     )
 }
 
-/// Reads a secret file of a data directory. It must belong to this user or to root: another one who planted it would know the
-/// secret.
+/// Reads a secret file of a data directory. Fails unless the file belongs to this user or to root, because another user
+/// who created the file knows the secret.
 pub fn read_own(path: &Path) -> io::Result<Option<PrivateFile>> {
     let Some(file) = read(path)? else { return Ok(None) };
     let owner = fs::symlink_metadata(path)?.uid();
@@ -74,14 +77,14 @@ pub fn read_own(path: &Path) -> io::Result<Option<PrivateFile>> {
     Ok(Some(file))
 }
 
-/// Creates a file that only its owner can access. Fails if it exists.
+/// Creates a file that only its owner can access. Fails if the file exists.
 ///
-/// Only one process at a time may do this in a directory.
+/// Two processes must not call this concurrently for the same directory.
 pub fn create(path: &Path, content: &Secret) -> io::Result<()> {
     write(path, content.expose(), OWNER_ONLY)
 }
 
-/// Like [`create`], for a file that all users may read.
+/// Creates a file that all users may read. Fails if it exists.
 pub fn create_public(path: &Path, content: &str) -> io::Result<()> {
     write(path, content, PUBLIC)
 }
@@ -92,10 +95,10 @@ pub fn replace(path: &Path, content: &Secret) -> io::Result<()> {
     sync_directory_of(path)
 }
 
-/// After a crash, the file exists completely or not at all.
+/// Creates a file atomically: after a crash, the file is either complete or absent.
 fn write(path: &Path, content: &str, mode: u32) -> io::Result<()> {
     let partial = write_partial(path, content, mode)?;
-    // Unlike a rename, a link never replaces a file.
+    // A hard link is used instead of a rename, because it fails if the target exists.
     let linked = fs::hard_link(&partial, path);
     fs::remove_file(&partial)?;
     linked?;
@@ -104,12 +107,12 @@ fn write(path: &Path, content: &str, mode: u32) -> io::Result<()> {
 
 fn write_partial(path: &Path, content: &str, mode: u32) -> io::Result<PathBuf> {
     let partial = path.with_extension("part");
-    // A crash can leave this file. It may have been created with another mode.
+    // A temporary file that a crash left behind is removed and not reused, because it may have other permissions.
     match fs::remove_file(&partial) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    // Created with its final mode: other users could open the file before a later `chmod`.
+    // The file is created with its final mode. With a later `chmod`, other users could open it in between.
     let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&partial)?;
     file.set_permissions(Permissions::from_mode(mode))?;
     file.write_all(content.trim_end().as_bytes())?;

@@ -1,4 +1,4 @@
-//! Folders that only this user can access, and whether a process uses a data directory.
+//! Creates folders that only this user can access, and checks whether a running server has locked a data directory.
 
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io;
@@ -7,7 +7,7 @@ use std::path::Path;
 
 use rustix::process::geteuid;
 
-/// The file whose lock reserves a data directory.
+/// The name of the file that a server keeps locked, so that no second process uses its data directory.
 pub const LOCK: &str = "lock";
 
 /// Creates a folder that only this user can access. An existing one keeps its mode.
@@ -15,13 +15,13 @@ pub fn create_private(path: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-/// Closes a folder of this user to other users.
+/// Removes the access of other users to a folder, if this user owns it.
 pub fn close(path: &Path) -> io::Result<()> {
     if is_open(path)? { fs::set_permissions(path, Permissions::from_mode(0o700)) } else { Ok(()) }
 }
 
-/// Whether other users have access to a folder of this user. A folder of another user is a volume, whose owner decides; the
-/// files in it are private all the same.
+/// Whether this user owns the folder and other users have access to it. A folder with another owner is typically a
+/// mounted volume, and that owner decides on its mode. The files in it are private in any case.
 pub fn is_open(path: &Path) -> io::Result<bool> {
     let metadata = fs::metadata(path)?;
     Ok(metadata.uid() == geteuid().as_raw() && metadata.mode() & 0o077 != 0)

@@ -1,4 +1,4 @@
-//! The servers that the user is signed in to, with their tokens: a file for each in `~/.config/roadstead/logins`.
+//! Stores the tokens that `roadstead login` saves, in one file for each server in `~/.config/roadstead/logins`.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -12,14 +12,15 @@ use crate::own_secrets::LOGINS;
 use crate::private_file;
 use crate::private_folder::{close, create_private};
 
-/// The directory with the files. Their names are hosts, with a port unless it is the default one.
+/// The directory of saved logins. Each file is named after the server's host, with the port unless it is the default.
 #[derive(Debug)]
 pub struct Logins(PathBuf);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Login {
     pub url: Url,
-    /// `None` after `docker logout`. The rest is kept for the next `docker login`.
+    /// The saved token, or the path of its file. `None` after `docker logout`, which keeps the URL and the certificate
+    /// authorities for the next `docker login`.
     #[serde(flatten)]
     pub token: Option<SavedToken>,
     /// File with certificate authorities for the server.
@@ -30,7 +31,7 @@ pub struct Login {
 #[serde(rename_all = "snake_case")]
 pub enum SavedToken {
     Token(String),
-    /// Read for each use, because the token in it may be renewed.
+    /// The path of a token file. The file is read for each use, because the token in it may be renewed.
     TokenFile(PathBuf),
 }
 
@@ -44,7 +45,8 @@ impl std::fmt::Debug for SavedToken {
 }
 
 impl Logins {
-    /// `None` without a home directory.
+    /// Locates the saved logins of the current user. `None` if the environment names no home or configuration
+    /// directory.
     pub fn of_user(variable: &impl Fn(&str) -> Option<OsString>) -> Option<Self> {
         let set = |name| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
         let configuration = set("XDG_CONFIG_HOME").or_else(|| Some(set("HOME")?.join(".config")))?;
@@ -60,7 +62,8 @@ impl Logins {
         let Some(file) = private_file::read(&path)? else { return Ok(None) };
         let invalid = |error| io::Error::other(format!("{}: {error}; run `roadstead login` again", path.display()));
         let login: Login = serde_json::from_str(file.content.expose()).map_err(invalid)?;
-        // Another one would send the token to a server for which it is not.
+        // Each login file is named after its server's host. If the URL inside names a different host, the file is
+        // ignored, so that a token never goes to the wrong server.
         Ok(Some(login).filter(|login| host_of(&login.url) == host))
     }
 
@@ -70,7 +73,7 @@ impl Logins {
         private_file::replace(&self.path(host), &Secret::new(serde_json::to_string(login)?))
     }
 
-    /// Returns whether the user was signed in.
+    /// Deletes the login for `host`. Returns whether one existed.
     pub fn remove(&self, host: &str) -> io::Result<bool> {
         match fs::remove_file(self.path(host)) {
             Ok(()) => Ok(true),

@@ -1,4 +1,5 @@
-//! `[[upstream]]`: an upstream in the file of `roadstead apply`, and in the configuration file for the first start.
+//! The `[[upstream]]` TOML table. It appears in the file of `roadstead apply`, and in the server's configuration file,
+//! where it defines the upstreams that a new server starts with.
 //!
 //! The table has keys for the name, the address and the credentials. Its other keys are those of [`upstream_settings`].
 
@@ -19,10 +20,10 @@ use serde_json::{Map, Value, json};
 
 use crate::text_forms::{DurationText, shown};
 
-/// One `[[upstream]]`, or one `--upstream` of a first start.
+/// An upstream as the user wrote it: in an `[[upstream]]` table, or in the server's `--upstream NAME=URL` flag.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct UpstreamTable {
-    /// The group, by number or path.
+    /// The group (tenant) that owns the upstream, as an ID or a path.
     pub group: Option<String>,
     pub name: String,
     pub url: String,
@@ -31,17 +32,18 @@ pub struct UpstreamTable {
     pub password_file: Option<PathBuf>,
     /// Environment variable that contains the password.
     pub password_env: Option<String>,
-    /// Whether it has the key `password`, which is rejected with a better message than "unknown field".
+    /// Whether the table has a `password` key. The key is parsed only to reject it with a better message than "unknown
+    /// field".
     #[serde(skip)]
     pub has_password: bool,
-    /// The other keys, as they are written.
+    /// The remaining keys of the table, which are the upstream's settings. They are not yet fully validated.
     #[serde(flatten)]
     settings: toml::Table,
 }
 
 const OWN_KEYS: [&str; 7] = ["group", "name", "url", "username", "password_file", "password_env", "password"];
 
-/// The value of a setting is refused.
+/// A key of an `[[upstream]]` table has an invalid value.
 #[derive(Debug, thiserror::Error)]
 #[error("`{key}` of upstream `{}`: {reason}", shown(upstream))]
 pub struct InvalidSetting {
@@ -51,7 +53,8 @@ pub struct InvalidSetting {
 }
 
 impl UpstreamTable {
-    /// Validates the settings, and returns them in the form that the server stores. Reads the file that `ca` may name.
+    /// Validates the upstream's settings, and converts them to the fields of the API. If the `ca` key names a
+    /// certificate file, reads that file.
     pub fn settings(&self) -> Result<UpstreamSpec, InvalidSetting> {
         let mut values = Map::new();
         for field in upstream_settings() {
@@ -72,7 +75,7 @@ impl UpstreamTable {
     }
 }
 
-/// Converts the value of a key to that of its field in the API.
+/// Converts a TOML value to the JSON value of its API field. A duration such as `24h` becomes a number of seconds.
 fn api_value(field: &Field, written: &toml::Value) -> Result<Value, String> {
     match field.kind {
         FieldKind::Seconds => whole_seconds(&written.as_str().map_or_else(|| written.to_string(), str::to_owned)),
@@ -89,7 +92,8 @@ pub fn whole_seconds(text: &str) -> Result<Value, String> {
     Ok(i64::try_from(duration.as_secs()).unwrap_or(i64::MAX).into())
 }
 
-/// Converts the value of a field in the API to that of its key.
+/// Converts the JSON value of an API field to the form in the TOML file. A number of seconds becomes a duration such as
+/// `24h`.
 pub fn written_value(field: &Field, value: &Value) -> Value {
     match (&field.kind, value.as_u64()) {
         (FieldKind::Seconds, Some(seconds)) => DurationText(Duration::from_secs(seconds)).to_string().into(),
@@ -97,7 +101,7 @@ pub fn written_value(field: &Field, value: &Value) -> Value {
     }
 }
 
-// Not derived with `flatten`: errors would then have the line of the table instead of that of the key.
+// Written by hand, because with `#[serde(flatten)]` errors report the line of the table instead of the line of the key.
 impl<'de> Deserialize<'de> for UpstreamTable {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_map(TableVisitor)
@@ -155,7 +159,7 @@ impl<'de> Deserialize<'de> for Key {
     }
 }
 
-/// Reads the value of a setting, and checks its type.
+/// Deserialises the value of one upstream setting, and checks that it has the type that this field requires.
 struct ValueOf(&'static Field);
 
 impl<'de> DeserializeSeed<'de> for ValueOf {
@@ -182,10 +186,10 @@ impl From<&KnownRegistry> for UpstreamTable {
 impl FromStr for UpstreamTable {
     type Err = Infallible;
 
-    /// Parses NAME=URL. Any other text is an upstream without a name, which the validation rejects: clap would repeat the
-    /// text, and a URL may contain a password.
+    /// Parses `NAME=URL`. This never fails, because clap's error would repeat the text, and a URL may contain a
+    /// password. Other text gives an upstream without a name, which validation rejects later.
     fn from_str(text: &str) -> Result<Self, Infallible> {
-        // `https://host/?a=b`: the name is missing.
+        // In `https://host/?a=b`, the `=` belongs to the URL, and the name is missing.
         let (name, url) = text.split_once('=').filter(|(name, _)| !name.contains("://")).unwrap_or(("", text));
         Ok(Self { name: name.to_owned(), url: url.to_owned(), ..Self::default() })
     }
@@ -196,7 +200,8 @@ impl FromStr for UpstreamTable {
 #[error("{0} does not contain a valid password: it must be text of 1 to {max} bytes", max = limits::CREDENTIAL_MAX)]
 pub struct InvalidPassword(String);
 
-/// The password in the content of a file or variable. Editors and `echo` end a text with a line break, which is not part of it.
+/// Extracts the password from the content of a file or variable. One trailing line break is removed, because editors
+/// and `echo` append it.
 pub fn parse_password(content: Vec<u8>, source: String) -> Result<Secret, InvalidPassword> {
     let text = Secret::new(String::from_utf8(content).unwrap_or_default());
     let text = text.expose();

@@ -1,4 +1,5 @@
-//! Saves the metadata to a file, and restores it from a backup or a file to a new directory.
+//! `roadstead cluster snapshot` and `restore`: save the cluster's metadata to a file, and create a new data directory
+//! from such a file or from a backup.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -10,6 +11,7 @@ use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::private_folder::create_private;
 use roadstead_node::RestoreError::NotEmpty;
 use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::limits::BACKUP_SILENCE_MAX;
 use roadstead_proto::text::shell_word;
 use roadstead_rpc::pb::admin::v1::SnapshotRequest;
 
@@ -17,8 +19,6 @@ use super::call::{Admin, CallError};
 use super::flags::Restore;
 use crate::startup::restore::{RestoreError, Source};
 
-/// Time limit for the next bytes of the stream.
-const STREAM_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval of progress messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -32,23 +32,25 @@ pub(crate) enum BackupError {
     Restore(#[from] RestoreError),
     #[error("cannot read {}", path.display())]
     Read { path: PathBuf, source: io::Error },
-    /// The stream ended before the first byte.
+    /// The node ended the download of the metadata snapshot without sending any data.
     #[error("the node sent an empty snapshot; see its log")]
     Empty,
 }
 
-/// Saves the metadata to `out`, where `-` is standard output. A file appears complete or not at all.
+/// Downloads a snapshot of the cluster's metadata to the file `out`, or to standard output if `out` is `-`. The file
+/// gets its name only once it is complete.
 pub(super) async fn snapshot(admin: &Admin, out: &Path, local: bool) -> Result<String, BackupError> {
     const ACTION: &str = "save the metadata";
     let mut client = admin.client()?;
-    let mut chunks = admin.response(ACTION, STREAM_TIMEOUT, client.snapshot(SnapshotRequest { local })).await?;
+    let mut chunks = admin.response(ACTION, BACKUP_SILENCE_MAX, client.snapshot(SnapshotRequest { local })).await?;
     let failed = |source| BackupError::Write { path: out.to_owned(), source };
     let mut partial = if out == Path::new("-") { None } else { Some(PartialFile::create(out).map_err(failed)?) };
     let mut size = 0_u64;
     let mut last_progress = Instant::now();
     loop {
-        let timed_out = |_| CallError::Timeout { action: ACTION, node: admin.node().clone(), timeout: STREAM_TIMEOUT };
-        let chunk = tokio::time::timeout(STREAM_TIMEOUT, chunks.message()).await.map_err(timed_out)?;
+        let timed_out =
+            |_| CallError::Timeout { action: ACTION, node: admin.node().clone(), timeout: BACKUP_SILENCE_MAX };
+        let chunk = tokio::time::timeout(BACKUP_SILENCE_MAX, chunks.message()).await.map_err(timed_out)?;
         let Some(chunk) = chunk.map_err(|status| admin.failed(ACTION, &status))? else { break };
         match &mut partial {
             Some(partial) => partial.file.write_all(&chunk.data),
@@ -121,7 +123,7 @@ pub(super) async fn restore(restore: &Restore, origin: Origin) -> Result<String,
     ))
 }
 
-/// A file without its final name. It is deleted if it is dropped before it is complete.
+/// A file that is written as `NAME.part` and renamed when it is complete. It is deleted if it is dropped before that.
 struct PartialFile {
     file: File,
     path: PathBuf,
@@ -133,7 +135,8 @@ impl PartialFile {
         let mut path = name.to_owned().into_os_string();
         path.push(".part");
         let path = PathBuf::from(path);
-        // Concurrent runs must fail instead of mixing their data. The file of a killed run must be removed by hand.
+        // `create_new` makes a concurrent run fail instead of writing to the same file. As a result, the `.part` file
+        // of a killed run must be removed by hand.
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
         Ok(Self { file, path, name: name.to_owned() })
     }
@@ -148,7 +151,8 @@ impl PartialFile {
 
 impl Drop for PartialFile {
     fn drop(&mut self) {
-        // After success the file has its final name, and there is nothing to remove.
+        // Deletes the incomplete `.part` file. After a successful download that file has been renamed, so the error is
+        // ignored.
         let _ = fs::remove_file(&self.path);
     }
 }

@@ -1,8 +1,9 @@
-//! Calls a node and maps failures to errors.
+//! The gRPC client with which `roadstead cluster` calls a raft node, and the errors that its failures map to.
 
 use std::time::Duration;
 
 use roadstead_cli_common::text_forms::HostPort;
+use roadstead_cli_common::time_limits::QUERY_TIMEOUT;
 use roadstead_proto::metadata::MetaError;
 use roadstead_proto::text::shell_word;
 use roadstead_rpc::dial::DialError;
@@ -12,11 +13,6 @@ use roadstead_rpc::status::{from_status, was_sent};
 use roadstead_rpc::{Dialer, Identity, ProcessRole};
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
-
-/// Timeout of calls that need no quorum. A node waits at most three seconds for the other nodes.
-pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout of changes. A node gives up after 30 seconds, and may have to wait for an election before.
-pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Client of a node's administration service.
 #[derive(Debug)]
@@ -47,7 +43,8 @@ pub(crate) enum CallError {
     /// The node rejected the request and changed nothing.
     #[error("cannot {action}: {node} refused the request: {reason}")]
     Refused { action: &'static str, node: HostPort, reason: String },
-    /// The node that was to found a cluster has lost its data, or another one has founded it.
+    /// `cluster init` was refused, because one of the `--other` nodes is already in a cluster. Either the node to
+    /// initialise has lost its data, or the cluster was already initialised on another node.
     #[error(
         "no cluster was initialized, because {other} already is in cluster {cluster}; if {node} has lost its data, remove it there with \
          `roadstead cluster remove --node {}`, and add it again",
@@ -60,12 +57,13 @@ pub(crate) enum CallError {
 }
 
 impl Admin {
-    /// Uses the certificates of `identity`, or plain text without one.
+    /// Creates a client for `node`. It uses mutual TLS with the certificates of `identity`, or no TLS if that is
+    /// `None`.
     pub(crate) fn new(node: HostPort, identity: Option<Identity>) -> Self {
         Self { node, has_identity: identity.is_some(), dialer: Dialer::new(identity) }
     }
 
-    /// The same for another node.
+    /// Returns a client for another node, with the same certificates.
     pub(super) fn at(&self, node: HostPort) -> Self {
         Self { node, dialer: self.dialer.clone(), has_identity: self.has_identity }
     }
@@ -78,7 +76,8 @@ impl Admin {
         Ok(AdminClient::new(self.dialer.channel(&self.node.to_string(), ProcessRole::Node)?))
     }
 
-    /// Waits for the response to a call. `action` completes "cannot …" in error messages.
+    /// Waits for the response to a gRPC call, for at most `timeout`. `action` is a phrase such as `show the cluster`,
+    /// which appears in errors as "cannot show the cluster".
     pub(super) async fn response<T>(
         &self,
         action: &'static str,
@@ -111,7 +110,7 @@ impl Admin {
             _ if !was_sent(status) => {
                 CallError::Unreachable { action, node, reason: reason(status), advice: self.advice() }
             }
-            // A status that the node itself sent has no source error.
+            // A status with a source error comes from the transport. A status that the node sent has no source.
             _ if std::error::Error::source(status).is_some() => {
                 CallError::Disconnected { action, node, reason: reason(status), advice: self.advice() }
             }
@@ -134,7 +133,8 @@ impl Admin {
     }
 }
 
-/// The text of a status, without the prefix of [`MetaError::Unavailable`].
+/// Returns the reason in a gRPC error status, for the user. For [`MetaError::Unavailable`], only the inner reason is
+/// returned, without the variant's generic introduction.
 fn reason(status: &Status) -> String {
     match from_status(status) {
         MetaError::Unavailable(reason) => roadstead_https::plain_error(&reason),

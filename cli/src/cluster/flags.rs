@@ -8,7 +8,8 @@ use roadstead_cli_common::text_forms::HostPort;
 use crate::settings::tls::ClusterTlsOptions;
 use crate::startup::restore::Wanted;
 
-/// Start of the long help text. Set where the command is listed, because the flattened structs would replace it here.
+/// Start of the long help text. It is attached in `command.rs`, because on `Flags` clap would replace it with the text
+/// of a flattened struct.
 pub(crate) const LONG_ABOUT: &str = "\
 Administer a cluster: initialize it, add and remove nodes, show its status, and save its metadata.
 
@@ -39,6 +40,15 @@ pub(crate) struct Flags {
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
+    #[command(flatten)]
+    Call(NodeCommand),
+    /// Create the data directory for the first node of a new cluster from a backup or a snapshot file, without calling a node
+    Restore(Restore),
+}
+
+// The commands that call a running node. Not a doc comment: clap would print it.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum NodeCommand {
     /// Initialize a cluster with a waiting node as its first member
     Init(Init),
     /// Show nodes and gateways
@@ -51,13 +61,24 @@ pub(crate) enum Command {
     Transfer(Transfer),
     /// Save the metadata to a snapshot file
     Snapshot(Snapshot),
-    /// Create the data directory for the first node of a new cluster from a backup or a snapshot file, without calling a node
-    Restore(Restore),
 }
 
-// Address of the node, and certificates for it.
-// Not a doc comment: clap would print it instead of the description of the command that flattens this struct.
-#[derive(Debug, clap::Args)]
+impl NodeCommand {
+    pub(super) fn access(&self) -> &NodeAccess {
+        match self {
+            Self::Init(Init { access, .. })
+            | Self::Status(Status { access, .. })
+            | Self::Add(Add { access, .. })
+            | Self::Remove(Remove { access, .. })
+            | Self::Transfer(Transfer { access, .. })
+            | Self::Snapshot(Snapshot { access, .. }) => access,
+        }
+    }
+}
+
+// The flags that select the raft node to call and the TLS certificates for the call. Not a doc comment: clap would
+// print it instead of the description of the command that flattens this struct.
+#[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct NodeAccess {
     /// The address of the node to call [default: 127.0.0.1:7000] [environment: ROADSTEAD_NODE]

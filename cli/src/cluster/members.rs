@@ -4,23 +4,23 @@ use std::time::Duration;
 
 use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::HostPort;
+use roadstead_cli_common::time_limits::{CALL_TIMEOUT, POLL_EVERY};
 use roadstead_proto::text::shell_word;
 use roadstead_rpc::pb::admin::v1::{
     AddNodeRequest, InitRequest, NodeRole, RemoveNodeRequest, StatusResponse, TransferLeaderRequest,
 };
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::call::{Admin, CHANGE_TIMEOUT, CallError};
+use super::call::{Admin, CallError};
 
-/// A new node may have to receive a full snapshot. The leader gives up before this timeout.
-const ADD_TIMEOUT: Duration = Duration::from_secs(20 * 60);
-/// Poll interval for the progress of a new node.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Timeout for adding a node, which may first have to receive a full raft snapshot. The raft leader gives up sooner, so
+/// that its error is reported instead of this timeout.
+const ADD_TIMEOUT: Duration = Duration::from_mins(20);
 
-/// Initializes a cluster, unless one of the other nodes is in one.
+/// Initialises a cluster on the called node, unless that node or one of `others` is already in a cluster.
 pub(crate) async fn init(admin: &Admin, others: Vec<HostPort>) -> Result<String, CallError> {
     let node = admin.node();
-    // Jobs that set up a cluster may run again.
+    // A node that is already in a cluster is not an error, so that setup jobs can run repeatedly.
     let cluster = admin.status().await?.cluster;
     if !cluster.is_empty() {
         return Ok(format!("The node at {node} is already in cluster {cluster}.\n"));
@@ -32,7 +32,7 @@ pub(crate) async fn init(admin: &Admin, others: Vec<HostPort>) -> Result<String,
         }
     }
     let mut client = admin.client()?;
-    let response = admin.response("initialize the cluster", CHANGE_TIMEOUT, client.init(InitRequest {})).await?;
+    let response = admin.response("initialize the cluster", CALL_TIMEOUT, client.init(InitRequest {})).await?;
     Ok(format!(
         "Initialized cluster {}, with the node at {node} as its only member.\n\n\
          Next, start two more nodes, and add each of them:\n\n  \
@@ -49,7 +49,7 @@ pub(crate) async fn add(admin: &Admin, node: u64, address: &HostPort, voter: boo
     let mut client = admin.client()?;
     let added = admin.response("add the node", ADD_TIMEOUT, add_client.add_node(request));
     tokio::pin!(added);
-    let mut polls = interval(POLL_INTERVAL);
+    let mut polls = interval(POLL_EVERY);
     polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut reported = String::new();
     progress(format_args!("adding node {node} at {address}"));
@@ -76,7 +76,8 @@ pub(crate) async fn add(admin: &Admin, node: u64, address: &HostPort, voter: boo
     Ok(if voter { format!("Node {node} is a voter now.\n") } else { format!("Node {node} is a learner now.\n") })
 }
 
-/// Progress of a node that is being added.
+/// Describes how far `node` has got in joining the raft cluster, such as `learner, catching up: 10 of 90 entries`.
+/// `None` if there is nothing to report.
 fn stage(cluster: &StatusResponse, node: u64) -> Option<String> {
     let status = cluster.nodes.iter().find(|status| status.node == node)?;
     if !status.error.is_empty() {
@@ -96,7 +97,7 @@ fn stage(cluster: &StatusResponse, node: u64) -> Option<String> {
 
 pub(super) async fn remove(admin: &Admin, node: u64) -> Result<String, CallError> {
     let mut client = admin.client()?;
-    admin.response("remove the node", CHANGE_TIMEOUT, client.remove_node(RemoveNodeRequest { node })).await?;
+    admin.response("remove the node", CALL_TIMEOUT, client.remove_node(RemoveNodeRequest { node })).await?;
     Ok(format!(
         "Removed node {node} from the cluster. Stop it, and do not use its data directory again. A node that replaces it needs a \
          new number.\n"
@@ -107,7 +108,7 @@ pub(super) async fn remove(admin: &Admin, node: u64) -> Result<String, CallError
 pub(super) async fn transfer(admin: &Admin, to: Option<u64>) -> Result<String, CallError> {
     let mut client = admin.client()?;
     let request = TransferLeaderRequest { to: to.unwrap_or(0) };
-    let response = admin.response("transfer the leadership", CHANGE_TIMEOUT, client.transfer_leader(request)).await?;
+    let response = admin.response("transfer the leadership", CALL_TIMEOUT, client.transfer_leader(request)).await?;
     Ok(format!("Node {} is the leader now.\n", response.leader))
 }
 

@@ -1,7 +1,6 @@
-//! `roadstead cluster`: administration of a cluster over the service of its nodes.
+//! `roadstead cluster`: administers the raft group through the gRPC administration service of its nodes.
 //!
-//! This file has the default address of the node. Whether a member may be added or removed is decided in `membership`
-//! of the node.
+//! The rules for adding and removing members are not checked here, but in the `membership` module of the node crate.
 //!
 //! Every command does one thing and exits. Results go to standard output, progress to standard error.
 
@@ -16,43 +15,32 @@ use std::path::PathBuf;
 
 use backup::{BackupError, Origin};
 use call::{Admin, CallError};
-use flags::{Add, Command, NodeAccess, Restore};
+use flags::{Command, NodeAccess, NodeCommand, Restore};
 use roadstead_cli_common::arguments::Format;
 use roadstead_cli_common::exit::sentence;
-use roadstead_cli_common::text_forms::HostPort;
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_rpc::ProcessRole;
 
 use crate::gateway;
 use crate::settings::tls::{ClusterTlsOptions, TlsError};
-use crate::startup::process::ProcessError;
 pub(crate) use flags::{Flags, LONG_ABOUT};
 
 const NODE_VARIABLE: &str = "ROADSTEAD_NODE";
-// Servers do not read these variables, so they start in the shell of an administrator.
+// The variables for the administrator's TLS files have other names than those for a server's TLS files. A server that
+// is started in an administrator's shell therefore does not pick up the administrator's certificate.
 const CA_VARIABLE: &str = "ROADSTEAD_ADMIN_CA";
 const CERTIFICATE_VARIABLE: &str = "ROADSTEAD_ADMIN_CERTIFICATE";
 const KEY_VARIABLE: &str = "ROADSTEAD_ADMIN_KEY";
-/// Default address of `roadstead node`.
+/// The node to call if `--node` is not set: the default listen address of `roadstead node`.
 const DEFAULT_NODE: &str = "127.0.0.1:7000";
 
-/// A validated command.
+/// A `roadstead cluster` subcommand whose flags have been validated, ready to run.
 #[derive(Debug)]
 pub(crate) enum Plan {
     /// Calls a running node.
-    Call(Admin, Request),
-    /// Needs no running node.
+    Call(Admin, NodeCommand),
+    /// Restores the metadata into a data directory, without calling a node.
     Restore(Restore, Origin),
-}
-
-#[derive(Debug)]
-pub(crate) enum Request {
-    Init { others: Vec<HostPort> },
-    Status { json: bool },
-    Add { node: u64, address: HostPort, voter: bool },
-    Remove { node: u64 },
-    Transfer { to: Option<u64> },
-    Snapshot { out: PathBuf, local: bool },
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -70,8 +58,6 @@ pub(crate) enum ClusterError {
     #[error(transparent)]
     Output(#[from] roadstead_cli_common::exit::OutputError),
     #[error(transparent)]
-    Process(#[from] ProcessError),
-    #[error(transparent)]
     Call(#[from] CallError),
     #[error(transparent)]
     Backup(#[from] BackupError),
@@ -79,16 +65,8 @@ pub(crate) enum ClusterError {
 
 /// Validates the command and reads the certificates.
 pub(crate) fn plan(flags: Flags, variable: impl Fn(&str) -> Option<OsString>) -> Result<Plan, PlanError> {
-    let (access, request) = match flags.command {
-        Command::Init(init) => (init.access, Request::Init { others: init.others }),
-        Command::Status(status) => {
-            (status.access, Request::Status { json: status.json || status.output == Format::Json })
-        }
-        Command::Add(Add { access, id, address, learner }) => {
-            (access, Request::Add { node: id, address, voter: !learner })
-        }
-        Command::Remove(remove) => (remove.access, Request::Remove { node: remove.id }),
-        Command::Transfer(transfer) => (transfer.access, Request::Transfer { to: transfer.to }),
+    let command = match flags.command {
+        Command::Call(command) => command,
         Command::Restore(restore) => {
             let origin = match &restore.snapshot {
                 Some(file) => Origin::File(file.clone()),
@@ -96,11 +74,8 @@ pub(crate) fn plan(flags: Flags, variable: impl Fn(&str) -> Option<OsString>) ->
             };
             return Ok(Plan::Restore(restore, origin));
         }
-        Command::Snapshot(snapshot) => {
-            (snapshot.access, Request::Snapshot { out: snapshot.out, local: snapshot.local })
-        }
     };
-    let NodeAccess { node, cluster_tls } = access;
+    let NodeAccess { node, cluster_tls } = command.access().clone();
     let node = match (node, variable(NODE_VARIABLE)) {
         (Some(node), _) => node,
         (None, Some(text)) if !text.is_empty() => {
@@ -115,27 +90,29 @@ pub(crate) fn plan(flags: Flags, variable: impl Fn(&str) -> Option<OsString>) ->
         key: cluster_tls.key.or_else(|| file(KEY_VARIABLE)),
     };
     let identity = cluster_tls.identity(ProcessRole::Admin)?;
-    Ok(Plan::Call(Admin::new(node, identity), request))
+    Ok(Plan::Call(Admin::new(node, identity), command))
 }
 
 /// Executes the command and prints the result.
-pub(crate) fn run(plan: Plan) -> Result<(), ClusterError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(ProcessError::from)?;
+#[tokio::main(flavor = "current_thread")]
+pub(crate) async fn run(plan: Plan) -> Result<(), ClusterError> {
     let output = match plan {
-        Plan::Call(admin, request) => runtime.block_on(perform(&admin, request))?,
-        Plan::Restore(restore, origin) => runtime.block_on(backup::restore(&restore, origin))?,
+        Plan::Call(admin, command) => perform(&admin, command).await?,
+        Plan::Restore(restore, origin) => backup::restore(&restore, origin).await?,
     };
     Ok(roadstead_cli_common::exit::print(&output)?)
 }
 
-async fn perform(admin: &Admin, request: Request) -> Result<String, ClusterError> {
-    Ok(match request {
-        Request::Init { others } => members::init(admin, others).await?,
-        Request::Status { json: false } => status::table(&admin.status().await?, SystemClock.now()),
-        Request::Status { json: true } => status::json(&admin.status().await?),
-        Request::Add { node, address, voter } => members::add(admin, node, &address, voter).await?,
-        Request::Remove { node } => members::remove(admin, node).await?,
-        Request::Transfer { to } => members::transfer(admin, to).await?,
-        Request::Snapshot { out, local } => backup::snapshot(admin, &out, local).await?,
+async fn perform(admin: &Admin, command: NodeCommand) -> Result<String, ClusterError> {
+    Ok(match command {
+        NodeCommand::Init(flags) => members::init(admin, flags.others).await?,
+        NodeCommand::Status(flags) if flags.json || flags.output == Format::Json => {
+            status::json(&admin.status().await?)
+        }
+        NodeCommand::Status(_) => status::table(&admin.status().await?, SystemClock.now()),
+        NodeCommand::Add(flags) => members::add(admin, flags.id, &flags.address, !flags.learner).await?,
+        NodeCommand::Remove(flags) => members::remove(admin, flags.id).await?,
+        NodeCommand::Transfer(flags) => members::transfer(admin, flags.to).await?,
+        NodeCommand::Snapshot(flags) => backup::snapshot(admin, &flags.out, flags.local).await?,
     })
 }

@@ -15,7 +15,7 @@ const NODES: [&str; 10] =
 const GATEWAYS: [&str; 8] =
     ["GATEWAY", "REGION", "ADDRESS", "VERSION", "DOWNLOADS", "REQUESTS", "CERTIFICATE", "HEARD"];
 
-/// The status for people.
+/// Renders the status as text, with a table of nodes and a table of gateways.
 pub(super) fn table(status: &StatusResponse, now: Timestamp) -> String {
     let mut text = String::new();
     let leader = if status.leader == 0 { "leader unknown".to_owned() } else { format!("leader {}", status.leader) };
@@ -58,7 +58,7 @@ fn wrong_clocks(status: &StatusResponse) -> impl Iterator<Item = WrongClock> {
     })
 }
 
-/// The highest log index of any node.
+/// The highest raft log index that any node has committed or applied.
 fn end_of_log(status: &StatusResponse) -> Option<u64> {
     status.nodes.iter().filter_map(|node| node.committed.max(node.applied)).max()
 }
@@ -82,7 +82,6 @@ fn role(node: &NodeStatus) -> &'static str {
 fn node_line(node: &NodeStatus, end: Option<u64>, now: Timestamp) -> Vec<String> {
     let has_answered = node.role() != NodeRole::Unknown;
     let if_answered = |text: String| if has_answered { text } else { UNKNOWN.to_owned() };
-    let number = |number: Option<u64>| number.map_or_else(|| UNKNOWN.to_owned(), |number| number.to_string());
     vec![
         node.node.to_string(),
         shown(&node.address),
@@ -99,7 +98,6 @@ fn node_line(node: &NodeStatus, end: Option<u64>, now: Timestamp) -> Vec<String>
 
 fn gateway_line(gateway: &FleetMember, now: Timestamp) -> Vec<String> {
     let report = gateway.report.as_ref();
-    let number = |number: Option<u64>| number.map_or_else(|| UNKNOWN.to_owned(), |number| number.to_string());
     let draining = if report.is_some_and(|report| report.draining) { " (draining)" } else { "" };
     vec![
         shown(&gateway.gateway),
@@ -113,7 +111,11 @@ fn gateway_line(gateway: &FleetMember, now: Timestamp) -> Vec<String> {
     ]
 }
 
-/// How long a certificate is valid.
+fn number(number: Option<u64>) -> String {
+    number.map_or_else(|| UNKNOWN.to_owned(), |number| number.to_string())
+}
+
+/// Formats the remaining validity of a certificate for a table, such as `30 days` or `expired`.
 fn certificate(expires_at: Option<u64>, now: Timestamp) -> String {
     match expires_at.map(|at| now.days_until(Timestamp(at))) {
         Some(days) if days < 0 => "expired".to_owned(),
@@ -130,7 +132,7 @@ fn rfc3339(millis: u64) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(millis)).to_string()
 }
 
-/// The status for programs. Names and meanings of fields are stable; new fields may be added.
+/// Renders the status as JSON. Names and meanings of fields are stable; new fields may be added.
 pub(super) fn json(status: &StatusResponse) -> String {
     let end = end_of_log(status);
     let text = |text: &str| (!text.is_empty()).then(|| text.to_owned());

@@ -9,9 +9,10 @@ use roadstead_cli_common::private_file;
 use roadstead_cli_common::private_folder::{LOCK, close, create_private, is_open};
 use roadstead_proto::cache::lease::GatewayId;
 use roadstead_proto::configuration::secret::Secret;
-use roadstead_proto::image::digest::encode_hex;
 use roadstead_proto::text::shell_word;
 use tracing::warn;
+
+use crate::random;
 
 const NODE: &str = "node";
 
@@ -19,7 +20,8 @@ const NODE: &str = "node";
 #[derive(Debug)]
 pub(crate) struct Directory {
     path: PathBuf,
-    /// The operating system releases the lock when the process ends, so a crash leaves nothing to clean up.
+    /// The open lock file. The operating system releases the lock when the process ends, so a crash leaves nothing to
+    /// clean up.
     _lock: File,
 }
 
@@ -59,14 +61,15 @@ impl Directory {
         let lock = lock(&path.join(LOCK)).map_err(failed(&path.join(LOCK)))?;
         let lock = lock.ok_or_else(|| DirectoryError::InUse { path: path.clone() })?;
         let directory = Self { path, _lock: lock };
-        // The node creates its folder itself.
+        // The embedded raft node creates its own folder, so the folder is not created here. If it already exists, other
+        // users lose their access to it.
         if directory.node().is_dir() {
             close(&directory.node()).map_err(failed(&directory.node()))?;
         }
         directory.with_folder(Self::spool)?.with_folder(Self::audit)
     }
 
-    /// Also creates the folder for blobs.
+    /// Creates the folder for blobs in the data directory.
     pub(crate) fn with_blobs(self) -> Result<Self, DirectoryError> {
         self.with_folder(Self::blobs)
     }
@@ -83,7 +86,7 @@ impl Directory {
         &self.path
     }
 
-    /// Folder of the node: raft log and state.
+    /// The folder in which the embedded raft node keeps its log and state.
     pub(crate) fn node(&self) -> PathBuf {
         self.path.join(NODE)
     }
@@ -98,12 +101,12 @@ impl Directory {
         self.path.join("audit")
     }
 
-    /// Folder for copies of the blobs in a bucket.
+    /// The folder for the local disk cache, which holds copies of blobs that are stored in a cloud bucket.
     pub(crate) fn disk_tier(&self) -> PathBuf {
         self.path.join("cache")
     }
 
-    /// Folder for running downloads.
+    /// The folder for the temporary files of blobs that are still being downloaded.
     pub(crate) fn spool(&self) -> PathBuf {
         self.path.join("spool")
     }
@@ -116,26 +119,34 @@ impl Directory {
         self.path.join("secret-key")
     }
 
-    /// The id of this gateway. The first start generates and stores it.
+    /// Returns the ID that identifies this server process in a cluster. The ID is generated on the first start, and
+    /// kept in the data directory.
     pub(crate) fn gateway_id(&self) -> Result<GatewayId, DirectoryError> {
         let path = self.path.join("gateway-id");
         let failed = |source| DirectoryError::Io { path: path.clone(), source };
         if let Some(file) = private_file::read(&path).map_err(failed)? {
             let name = file.content.expose();
-            let valid = (1..=64).contains(&name.len())
-                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'));
-            return if valid { Ok(GatewayId(name.to_owned())) } else { Err(DirectoryError::GatewayId { path }) };
+            if !is_plain_name(name) {
+                return Err(DirectoryError::GatewayId { path });
+            }
+            return Ok(GatewayId(name.to_owned()));
         }
-        let mut bytes = [0; 8];
-        getrandom::fill(&mut bytes).map_err(|error| failed(io::Error::other(error.to_string())))?;
-        let name = format!("gw-{}", encode_hex(&bytes));
+        let name = format!("gw-{}", random::hex(8).map_err(failed)?);
         private_file::create(&path, &Secret::new(name.as_str())).map_err(failed)?;
         Ok(GatewayId(name))
     }
 }
 
-/// Creates the directory of a server or an authority, or closes an empty one to other users. One with files may be shared on
-/// purpose: it keeps its mode, and the log says what to do.
+/// Whether `name` consists of 1 to 64 ASCII letters, digits, `-`, `_` and `.`. Gateway IDs and certificate names must
+/// have this form.
+pub(crate) fn is_plain_name(name: &str) -> bool {
+    (1..=64).contains(&name.len())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'))
+}
+
+/// Creates the directory of a server or a certificate authority, accessible only to this user. An existing empty
+/// directory is restricted too. A directory with files may be shared on purpose, so it keeps its mode, and a warning is
+/// logged if other users have access.
 pub(crate) fn prepare(path: &Path) -> io::Result<()> {
     create_private(path)?;
     if fs::read_dir(path)?.next().is_none() {
@@ -151,7 +162,7 @@ pub(crate) fn prepare(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Takes the lock; `None` if another process holds it.
+/// Opens the file at `path` and locks it exclusively. `None` if another process holds the lock.
 fn lock(path: &Path) -> io::Result<Option<File>> {
     let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
     match file.try_lock() {

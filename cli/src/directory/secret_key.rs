@@ -1,10 +1,11 @@
-//! The key that seals upstream passwords: from the environment, from its file, or generated if nothing is sealed yet.
+//! The key that encrypts ("seals") upstream passwords. It comes from the environment or from its file, and is generated
+//! only if nothing is encrypted yet.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use roadstead_base::secrets::encryption::{Keyring, Purpose, SealError};
-use roadstead_cli_common::private_file;
+use roadstead_cli_common::private_file::{self, PrivateFile};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::secret::Secret;
 
@@ -13,7 +14,9 @@ use crate::settings::SECRET_KEY_VARIABLE;
 #[derive(Debug)]
 pub(crate) struct SecretKey {
     pub(crate) keyring: Keyring,
-    /// Set if other users can read the file.
+    /// The file or variable that holds the key, for messages.
+    pub(crate) origin: String,
+    /// A warning for the operator, if other users of this machine can read the key file.
     pub(crate) warning: Option<String>,
 }
 
@@ -21,24 +24,24 @@ pub(crate) struct SecretKey {
 pub(crate) enum SecretKeyError {
     #[error("cannot read or write the secret key file {}", path.display())]
     File { path: PathBuf, source: io::Error },
-    /// The file does not contain a key.
-    #[error("{} holds no key: {source}; restore the file from a backup", path.display())]
-    NoKey { path: PathBuf, source: SealError },
-    /// The key is lost, and passwords are sealed with it.
+    /// The file or variable does not contain a key.
+    #[error("{origin} holds no secret key: {source}; set it to the key of this server or cluster")]
+    NoKey { origin: String, source: SealError },
+    /// No encryption key is configured, but the metadata has upstream passwords that were encrypted with one.
     #[error(
         "the stored password of upstream `{upstream}` is sealed under a key that is not here; restore {} from a backup, \
          or set {SECRET_KEY_VARIABLE}",
         path.display()
     )]
     Lost { upstream: String, path: PathBuf },
-    /// The key is lost, and backups may be encrypted with it.
+    /// The server's encryption key is missing, and existing backups may have been encrypted with it.
     #[error(
         "the secret key of this server is not here, and its backups need it; restore {}, or set {SECRET_KEY_VARIABLE}. If it is lost, \
          write a new one (openssl rand -hex 32) to that file, and keep a copy",
         .0.display()
     )]
     Missing(PathBuf),
-    /// The key does not open a stored password.
+    /// The key does not decrypt a stored password.
     #[error(
         "the stored password of upstream `{upstream}` cannot be opened with the key of {origin}: {source}; \
          use the key with which the password was stored"
@@ -48,25 +51,45 @@ pub(crate) enum SecretKeyError {
     Make(#[source] SealError),
 }
 
-/// Returns the key that opens the stored passwords. Generates one only if nothing is sealed yet.
+/// Reads the key from the environment, or else from `path`. `None` if that file does not exist.
+pub(crate) fn read(path: &Path, environment: Option<&Secret>) -> Result<Option<SecretKey>, SecretKeyError> {
+    read_with(private_file::read, path, environment)
+}
+
+fn read_with(
+    read_file: fn(&Path) -> io::Result<Option<PrivateFile>>,
+    path: &Path,
+    environment: Option<&Secret>,
+) -> Result<Option<SecretKey>, SecretKeyError> {
+    let (text, origin, warning) = match environment {
+        Some(key) => (key.clone(), SECRET_KEY_VARIABLE.to_owned(), None),
+        None => {
+            let file = read_file(path).map_err(|source| SecretKeyError::File { path: path.to_owned(), source })?;
+            let Some(file) = file else { return Ok(None) };
+            (file.content, path.display().to_string(), file.open_to_others.then(|| private_file::exposed(path)))
+        }
+    };
+    match Keyring::from_hex(text.expose()) {
+        Ok(keyring) => Ok(Some(SecretKey { keyring, origin, warning })),
+        Err(source) => Err(SecretKeyError::NoKey { origin, source }),
+    }
+}
+
+/// Returns the key that decrypts the stored passwords. Generates a key only if nothing is encrypted yet.
 pub(crate) fn obtain(
     path: &Path,
     environment: Option<&Secret>,
     stored: &Configuration,
 ) -> Result<SecretKey, SecretKeyError> {
-    let failed = |source| SecretKeyError::File { path: path.to_owned(), source };
-    let no_key = |source| SecretKeyError::NoKey { path: path.to_owned(), source };
-    if let Some(key) = environment {
-        let keyring = Keyring::from_hex(key.expose()).map_err(SecretKeyError::Make)?;
-        prove(&keyring, stored, || SECRET_KEY_VARIABLE.to_owned())?;
-        return Ok(SecretKey { keyring, warning: None });
+    if let Some(key) = read_with(private_file::read_own, path, environment)? {
+        key.prove(stored)?;
+        // If other users could read the key file, its permissions are corrected and not only reported, because the file
+        // is in this server's own data directory.
+        let warning = key.warning.is_some().then(|| private_file::close(path));
+        return Ok(SecretKey { warning, ..key });
     }
-    if let Some(file) = private_file::read_own(path).map_err(failed)? {
-        let keyring = Keyring::from_hex(file.content.expose()).map_err(no_key)?;
-        prove(&keyring, stored, || path.display().to_string())?;
-        return Ok(SecretKey { keyring, warning: file.open_to_others.then(|| private_file::close(path)) });
-    }
-    // A new key would hide the loss of the old one.
+    // If secrets are already stored, a missing key is an error. Generating a new key would hide that they can no longer
+    // be decrypted.
     if let Some(upstream) = stored.upstreams.iter().find(|upstream| upstream.settings.credentials.is_some()) {
         return Err(SecretKeyError::Lost { upstream: upstream.settings.name.clone(), path: path.to_owned() });
     }
@@ -74,24 +97,22 @@ pub(crate) fn obtain(
         return Err(SecretKeyError::Missing(path.to_owned()));
     }
     let keyring = Keyring::generate().map_err(SecretKeyError::Make)?;
-    private_file::create(path, &keyring.to_hex()).map_err(failed)?;
-    Ok(SecretKey { keyring, warning: None })
+    private_file::create(path, &keyring.to_hex())
+        .map_err(|source| SecretKeyError::File { path: path.to_owned(), source })?;
+    Ok(SecretKey { keyring, origin: path.display().to_string(), warning: None })
 }
 
-/// Checks that the key opens all stored passwords.
-pub(crate) fn prove(
-    keyring: &Keyring,
-    stored: &Configuration,
-    origin: impl Fn() -> String,
-) -> Result<(), SecretKeyError> {
-    for upstream in &stored.upstreams {
-        if let Some(credentials) = &upstream.settings.credentials {
-            keyring.open(Purpose::UpstreamPassword, &credentials.password).map_err(|source| SecretKeyError::Wrong {
-                upstream: upstream.settings.name.clone(),
-                origin: origin(),
-                source,
-            })?;
+impl SecretKey {
+    /// Checks that the key decrypts all stored passwords.
+    pub(crate) fn prove(&self, stored: &Configuration) -> Result<(), SecretKeyError> {
+        for upstream in &stored.upstreams {
+            if let Some(credentials) = &upstream.settings.credentials
+                && let Err(source) = self.keyring.open(Purpose::UpstreamPassword, &credentials.password)
+            {
+                let upstream = upstream.settings.name.clone();
+                return Err(SecretKeyError::Wrong { upstream, origin: self.origin.clone(), source });
+            }
         }
+        Ok(())
     }
-    Ok(())
 }

@@ -1,4 +1,4 @@
-//! The help texts of `roadstead gateway` around its options.
+//! The prose that `roadstead gateway --help` prints before and after the list of options.
 
 pub(crate) const LONG_ABOUT: &str = "\
 Serve pulls as one of several gateways: metadata from nodes, blobs in a bucket that all gateways share.

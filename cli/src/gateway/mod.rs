@@ -1,4 +1,5 @@
-//! `roadstead gateway`: one of several gateways over a group of nodes, with blobs in a shared bucket.
+//! `roadstead gateway`: runs one of several gateways that serve pulls. The metadata is on separate raft nodes, and the
+//! blobs are in a shared bucket.
 //!
 //! The flags and their defaults are in `settings/cluster_options.rs` and `settings/options.rs`.
 
@@ -14,18 +15,19 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 use roadstead_proto::configuration::secret::Secret;
-use roadstead_upstream::ReqwestExchange;
 use roadstead_upstream::transport::reqwest_exchange::TransportError;
 use tokio_util::sync::CancellationToken;
 
 use crate::settings::{Overrides, SECRET_KEY_VARIABLE, Variable, resolve_storage};
-use crate::startup::process::{self, ProcessError};
+use crate::startup::error::ServerError;
+use crate::startup::http_clients::HttpClients;
+use crate::startup::process;
 use crate::startup::restore::{RestoreError, Source};
 pub(crate) use help::{AFTER_LONG_HELP, LONG_ABOUT};
 use settings::ClusterSettingsError;
 pub(crate) use settings::GatewayOptions;
 pub(crate) use start::Plan;
-use start::{StartError, Started};
+use start::Started;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PlanError {
@@ -43,14 +45,6 @@ pub(crate) enum PlanError {
     Restore(#[from] RestoreError),
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum GatewayError {
-    #[error(transparent)]
-    Process(#[from] ProcessError),
-    #[error(transparent)]
-    Start(#[from] StartError),
-}
-
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.settings.fmt(f)
@@ -64,12 +58,12 @@ pub(crate) fn plan(
 ) -> Result<Plan, PlanError> {
     let options = options.merge().map_err(ClusterSettingsError::from)?;
     let (settings, cluster) = settings::resolve(options, &variable)?;
-    let exchange = ReqwestExchange::new(&settings.transport)?;
-    let identities = ReqwestExchange::new(&settings.transport.clone().to_any_address())?;
-    Ok(Plan { settings, cluster, exchange, identities })
+    let clients = HttpClients::new(&settings.transport)?;
+    Ok(Plan { settings, cluster, clients })
 }
 
-/// The backups of the gateway with this configuration file and environment. Its other settings need not be valid on this machine.
+/// Finds the object store that holds the metadata backups, and the key that decrypts them, in a gateway's configuration
+/// file and the environment. The other settings are not validated, because they need not be valid on this machine.
 pub(crate) fn backup_source(config: Option<&Path>, variable: Variable<'_>) -> Result<Source, PlanError> {
     let options = Overrides::<GatewayOptions>::of_environment(config)?.merge().map_err(ClusterSettingsError::from)?;
     let GatewayOptions { cluster, pulls, .. } = options;
@@ -85,16 +79,16 @@ pub(crate) fn backup_source(config: Option<&Path>, variable: Variable<'_>) -> Re
 }
 
 /// Serves until a signal ends it.
-pub(crate) fn run(plan: Plan) -> Result<(), GatewayError> {
+pub(crate) fn run(plan: Plan) -> Result<(), ServerError> {
     process::run("gateway", plan.settings.options.log_format, |shutdown| serve(plan, shutdown))
 }
 
-async fn serve(plan: Plan, shutdown: CancellationToken) -> Result<(), GatewayError> {
+async fn serve(plan: Plan, shutdown: CancellationToken) -> Result<(), ServerError> {
     let Some(Started { gateway, pulls, admin, banner, directory }) = start::start(plan, &shutdown).await? else {
         tracing::info!("ended while it waited for the nodes");
         return Ok(());
     };
-    // Standard output may be closed, which is no reason to stop.
+    // An error in printing the start-up banner is ignored: a closed standard output is no reason to stop the server.
     let _ = write!(io::stdout(), "{banner}");
     tracing::info!(listen = %banner.listen, admin_listen = %banner.admin, "serving");
     gateway.serve(pulls, admin, shutdown).await;

@@ -1,60 +1,25 @@
-//! The secrets that all gateways of a cluster share. Unlike those of `serve`, they are never generated: each gateway
-//! would generate another one.
+//! Reads the secret key and the admin token, which all gateways of a cluster share. Unlike `serve`, a gateway never
+//! generates them, because each gateway would generate a different value.
 
 use std::path::{Path, PathBuf};
 
-use roadstead_base::secrets::encryption::{Keyring, SealError};
 use roadstead_cli_common::own_secrets::is_token;
 use roadstead_cli_common::private_file;
 use roadstead_proto::configuration::secret::Secret;
 
-use crate::directory::{AdminTokenError, AdminTokenSource};
-use crate::settings::SECRET_KEY_VARIABLE;
+use crate::directory::{AdminTokenError, AdminTokenSource, SecretKey, secret_key};
+use crate::startup::error::ServerError;
 
-#[derive(Debug)]
-pub(crate) struct SharedKey {
-    pub(crate) keyring: Keyring,
-    /// Source of the key, for messages.
-    pub(crate) origin: String,
-    /// Set if other users can read the file.
-    pub(crate) warning: Option<String>,
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum SharedKeyError {
-    #[error(
-        "there is no secret key: all gateways of a cluster have the same one; create it once (openssl rand -hex 32), and set \
-         {SECRET_KEY_VARIABLE}, or write it to {} or to the file of --secret-key-file", .0.display()
-    )]
-    Missing(PathBuf),
-    #[error("cannot read the secret key from {}", path.display())]
-    File { path: PathBuf, source: std::io::Error },
-    /// The text is not a key.
-    #[error("{origin} holds no secret key: {source}; write 64 hexadecimal digits into it, the same on all gateways")]
-    NoKey { origin: String, source: SealError },
-}
-
-/// Reads the key from the environment, from the named file, or from the data directory.
+/// Reads the key that encrypts stored passwords: from the environment, else from `file`, else from the `default` path
+/// in the data directory.
 pub(crate) fn key(
     environment: Option<&Secret>,
     file: Option<&Path>,
     default: PathBuf,
-) -> Result<SharedKey, SharedKeyError> {
-    let (text, origin, warning) = match environment {
-        Some(key) => (key.clone(), SECRET_KEY_VARIABLE.to_owned(), None),
-        None => {
-            let path = file.map_or(default, Path::to_owned);
-            let secret = private_file::read(&path);
-            let secret = secret.map_err(|source| SharedKeyError::File { path: path.clone(), source })?;
-            let secret = secret.ok_or_else(|| SharedKeyError::Missing(path.clone()))?;
-            let warning = secret.open_to_others.then(|| private_file::exposed(&path));
-            (secret.content, path.display().to_string(), warning)
-        }
-    };
-    match Keyring::from_hex(text.expose()) {
-        Ok(keyring) => Ok(SharedKey { keyring, origin, warning }),
-        Err(source) => Err(SharedKeyError::NoKey { origin, source }),
-    }
+) -> Result<SecretKey, ServerError> {
+    let path = file.map_or(default, Path::to_owned);
+    let key = secret_key::read(&path, environment)?;
+    key.ok_or(ServerError::NoSharedKey(path))
 }
 
 /// Reads the admin token from the environment or from the named file; `None` if neither is set.
@@ -78,6 +43,7 @@ pub(crate) fn admin_token(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::settings::SECRET_KEY_VARIABLE;
 
     const KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 

@@ -9,13 +9,14 @@ use roadstead_proto::configuration::registry::RegionId;
 use roadstead_rpc::{Identity, ProcessRole};
 use serde::Deserialize;
 
+use crate::directory::is_plain_name;
 use crate::settings::cluster_options::ClusterOptions;
 use crate::settings::tls::{ClusterTlsOptions, TlsError};
 use crate::settings::{self, FileError, PullOptions, RoleDefaults, Settings, SettingsError, Variable};
 
 pub(super) const DEFAULTS: RoleDefaults = RoleDefaults {
     data_dir: "./roadstead-gateway",
-    // Load balancers probe every second or two.
+    // Load balancers probe every second or two, so they notice within this delay that the gateway is shutting down.
     drain_delay: DurationText(Duration::from_secs(3)),
 };
 
@@ -42,10 +43,10 @@ impl From<PullOptions> for GatewayOptions {
 #[derive(Debug, Clone)]
 pub(crate) struct ClusterSettings {
     pub(crate) options: ClusterOptions,
-    /// Set if the operator chose an id.
+    /// The value of `--gateway-id`. If `None`, a generated ID from the data directory is used.
     pub(crate) gateway: Option<GatewayId>,
     pub(crate) region: RegionId,
-    /// The files of `identity`.
+    /// The paths of the files that `identity` was read from, for reloading them.
     pub(crate) tls: ClusterTlsOptions,
     pub(crate) identity: Option<Identity>,
 }
@@ -103,7 +104,8 @@ pub(crate) fn resolve(
     variable: Variable<'_>,
 ) -> Result<(Settings, ClusterSettings), ClusterSettingsError> {
     let GatewayOptions { cluster: options, cluster_tls, mut pulls } = options;
-    // Clients reach a gateway through a load balancer, also if it listens on a loopback address.
+    // Unlike `serve`, a gateway requires a token by default even on a loopback address, because a load balancer may
+    // forward remote clients to it.
     pulls.anonymous_pull.get_or_insert(false);
     let cluster = ClusterSettings {
         gateway: options.gateway_id.clone().map(gateway_id).transpose()?,
@@ -114,16 +116,16 @@ pub(crate) fn resolve(
     };
     let mut settings = settings::resolve(pulls, DEFAULTS, variable)?;
     check(&settings, &cluster)?;
-    // For the output of --check-config.
+    // The cluster options were taken out of the settings, because `settings::resolve` is shared with `serve` and
+    // rejects them. They are put back now, because `--check-config` prints them and the blob store reads
+    // `shared_directory` from them.
     settings.options.cluster = Some(options);
     settings.options.cluster_tls = Some(cluster_tls);
     Ok((settings, cluster))
 }
 
 fn gateway_id(name: String) -> Result<GatewayId, ClusterSettingsError> {
-    let valid = (1..=64).contains(&name.len())
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'));
-    if valid { Ok(GatewayId(name)) } else { Err(ClusterSettingsError::GatewayId(name)) }
+    if is_plain_name(&name) { Ok(GatewayId(name)) } else { Err(ClusterSettingsError::GatewayId(name)) }
 }
 
 fn region(name: &str) -> Result<RegionId, ClusterSettingsError> {

@@ -1,86 +1,56 @@
-//! Starts a gateway of a cluster.
+//! Starts a gateway, the process that serves pulls in a cluster.
 //!
-//! The order matters: listeners are bound, the directory is locked and blobs are opened before any node is called.
-//! Until the cluster has answered, both listeners report that this gateway is not ready.
+//! The listeners are bound, the data directory is locked and the blob store is opened before any metadata node is
+//! called. Until a node has answered, the pull and admin listeners report that the gateway is not ready.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use roadstead_base::http_server::{self, ListenerTransport, ServerCertificate};
-use roadstead_base::metadata::GrpcMeta;
-use roadstead_base::metrics::load::Load;
-use roadstead_base::telemetry::{Telemetry, TelemetryError};
-use roadstead_cli_common::text_forms::HostPort;
+use roadstead_base::metrics::Running;
+use roadstead_base::telemetry::Telemetry;
 use roadstead_gateway::{Components, Gateway};
+use roadstead_metadata::GrpcMeta;
 use roadstead_proto::clock::SystemClock;
-use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::limits;
 use roadstead_rpc::{Dialer, ProcessRole};
 use roadstead_ui::WebInterface;
-use roadstead_upstream::{ReplaceableExchange, ReqwestExchange};
 use tokio_util::sync::CancellationToken;
 
-use super::secrets::{self, SharedKey, SharedKeyError};
+use super::secrets;
 use super::settings::ClusterSettings;
-use super::wait_for_cluster::{self, JoinCredentials, JoinError};
-use crate::directory::{AdminTokenError, AdminTokenSource, Directory, DirectoryError};
+use super::wait_for_cluster::{self, JoinCredentials};
+use crate::directory::Directory;
 use crate::settings::Settings;
-use crate::settings::anonymous_pull::anonymous_pull_at;
-use crate::settings::cluster_options::ClusterOptions;
 use crate::startup::banner::Banner;
 use crate::startup::certificate_reload::Certificates;
-use crate::startup::configure::Configured;
-use crate::startup::gateway_config;
-use crate::startup::listen::{self, ListenError, Listeners};
-use crate::startup::open_buckets::{self, BlobsError};
+use crate::startup::error::ServerError;
+use crate::startup::http_clients::HttpClients;
+use crate::startup::initial_configuration::Configured;
+use crate::startup::listen::{self, Listeners};
 use crate::startup::probes::{SharedListener, StartingProbes};
-use crate::startup::{first_start, process_metrics};
+use crate::startup::{blob_stores, gateway_config, process_metrics};
 
-/// Everything that is validated before the start.
+/// The validated settings and the HTTP clients from which a gateway is started.
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub(super) settings: Settings,
     pub(super) cluster: ClusterSettings,
-    pub(super) exchange: ReqwestExchange,
-    pub(super) identities: ReqwestExchange,
+    pub(super) clients: HttpClients,
 }
 
-/// Time limit for open requests when the listeners are handed over to the gateway.
-const LAST_QUESTION: Duration = Duration::from_secs(1);
-
-/// The running components.
+/// The parts of a gateway that has started and is ready to serve.
 pub(crate) struct Started {
     pub(crate) gateway: Gateway,
     pub(crate) pulls: SharedListener,
     pub(crate) admin: SharedListener,
     pub(crate) banner: Banner,
-    /// Keeps the lock until the process ends.
+    /// Holds the lock on the data directory until the process ends.
     pub(crate) directory: Directory,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum StartError {
-    #[error(transparent)]
-    Listen(#[from] ListenError),
-    #[error(transparent)]
-    Directory(#[from] DirectoryError),
-    #[error(transparent)]
-    Blobs(#[from] BlobsError),
-    #[error(transparent)]
-    SharedKey(#[from] SharedKeyError),
-    #[error(transparent)]
-    AdminToken(#[from] AdminTokenError),
-    #[error(transparent)]
-    Join(#[from] JoinError),
-    #[error(transparent)]
-    Telemetry(#[from] TelemetryError),
-    #[error("the gateway cannot start")]
-    Gateway(#[from] roadstead_gateway::StartError),
-}
-
-/// Starts everything; `None` if `stop` is cancelled before the cluster has answered.
-pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option<Started>, StartError> {
-    let Plan { settings, cluster, exchange, identities } = plan;
+/// Starts the gateway, and waits until a metadata node answers. Returns `None` if `stop` is cancelled first.
+pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option<Started>, ServerError> {
+    let Plan { settings, cluster, clients } = plan;
     let Listeners { pulls, pulls_at, admin, admin_at } = Listeners::bind(&settings).await?;
     let (peers, peers_at) = listen::bind(cluster.options.peer_listen, "--peer-listen").await?;
     let directory = Directory::open(&settings.data_dir)?;
@@ -90,106 +60,63 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
     let token = secrets::admin_token(settings.admin_token.as_ref(), cluster.options.admin_token_file.as_deref())?;
     let telemetry = Telemetry::new()?.with_token(settings.metrics_token.clone());
     process_metrics::observe(&telemetry.meter(), "gateway");
-    // Without a bucket there is a shared directory: the settings were validated for that.
-    let blobs = cluster.options.shared_directory.clone().unwrap_or_else(|| directory.blobs());
-    let [exchange, identities] = [exchange, identities].map(|exchange| Arc::new(ReplaceableExchange::new(exchange)));
     Certificates::default()
         .with_cluster(&cluster.tls, ProcessRole::Gateway, cluster.identity.as_ref())
-        .with_pulls(&settings, &exchange, &identities)
+        .with_pulls(&settings, &clients)
         .watch(telemetry.expiries(), stop.clone());
-    let checksum_keys = open_buckets::checksum_keys(&key.keyring);
-    let storage =
-        open_buckets::blobs(&settings, blobs.clone(), directory.disk_tier(), &checksum_keys, &telemetry.meter())
-            .await?;
-    let regions = open_buckets::regions(&settings, &cluster.region, &checksum_keys, &telemetry.meter())?;
+    let (storage, regions) =
+        blob_stores::open(&settings, &directory, &cluster.region, &key.keyring, &telemetry.meter()).await?;
 
     let dialer = Dialer::new(cluster.identity.clone());
-    let nodes = cluster.options.nodes.iter().map(ToString::to_string).collect();
-    let meta = Arc::new(GrpcMeta::new(nodes, dialer.clone()));
-    let credentials = JoinCredentials {
-        settings: &settings,
-        keyring: &key.keyring,
-        key_origin: &key.origin,
-        token: token.as_ref().map(|(token, _)| token),
-    };
+    let nodes: Vec<String> = cluster.options.nodes.iter().map(ToString::to_string).collect();
+    let meta = Arc::new(GrpcMeta::new(nodes.clone(), dialer.clone()));
+    let credentials = JoinCredentials { settings: &settings, key: &key, token: token.as_ref().map(|(token, _)| token) };
     let pulls = SharedListener::from(pulls);
     let admin = SharedListener::from(admin);
     let waiting = StartingListeners::serve([pulls.clone(), admin.clone()], settings.certificate.as_ref());
     let joined = wait_for_cluster::join(&*meta, &credentials, stop).await;
     waiting.end().await;
-    let Some(configured) = joined? else { return Ok(None) };
+    let Some(Configured { configuration, warnings }) = joined? else { return Ok(None) };
 
-    let anonymous_pull = anonymous_pull_at(&settings, pulls_at);
-    let peer_address = cluster.options.peer_address.clone().unwrap_or_else(|| peers_at.into());
-    let at = ListenAddresses { pulls: pulls_at, admin: admin_at, peers: peer_address.clone() };
-    let SharedKey { keyring, warning, .. } = key;
-    let mut banner = banner(&directory, &cluster.options, configured, token, &at);
-    banner.details.insert(0, ("Gateway", format!("{} in region {}", gateway_id.0, cluster.region)));
-    banner.anonymous_pull |= anonymous_pull.is_possible();
-    banner.public_url.clone_from(&settings.public_url);
-    banner.has_tls = settings.certificate.is_some();
-    banner.warnings.extend(warning);
-    let of_gateway = gateway_config::GatewayDirectories {
-        gateway: gateway_id,
-        region: cluster.region.clone(),
-        peer_address: Some(peer_address.to_string()),
-        anonymous_pull,
-        blobs_dir: blobs,
-        spool_dir: directory.spool(),
-        audit_dir: directory.audit(),
+    let peer_address = cluster.options.peer_address.clone().unwrap_or_else(|| peers_at.into()).to_string();
+    let mut banner = Banner {
+        token,
+        details: vec![
+            ("Gateway", format!("{} in region {}", gateway_id.0, cluster.region)),
+            ("Nodes", nodes.join(", ")),
+            ("Peers", peer_address.clone()),
+        ],
+        warnings,
+        ..Banner::new(&settings, &configuration, &directory, pulls_at, admin_at)
     };
+    banner.warnings.extend(key.warning);
+    let mut config = gateway_config::config(&settings, &directory, gateway_id, pulls_at);
+    config.region = cluster.region;
+    config.peer_address = Some(peer_address);
     let components = Components {
         meta: meta.clone(),
         nodes: Some(GrpcMeta::clone(&meta)),
         leases: meta,
         store: storage.store,
+        disk: storage.disk,
         segments: storage.segments,
         cluster_objects: storage.cluster_objects,
         regions,
-        exchange,
-        identities,
+        exchange: clients.upstreams,
+        identities: clients.identities,
         clock: Arc::new(SystemClock),
-        keyring: Arc::new(keyring),
+        keyring: Arc::new(key.keyring),
         telemetry,
         dialer,
         certificate: settings.certificate.clone(),
     };
-    let gateway = Gateway::start(gateway_config::config(&settings, of_gateway), components)
-        .await?
-        .with_peers(peers)
-        .with_web_interface(WebInterface::new);
+    let gateway = Gateway::start(config, components).await?.with_peers(peers).with_web_interface(WebInterface::new);
     banner.warnings.extend(gateway.check_owner().await);
     Ok(Some(Started { gateway, pulls, admin, banner, directory }))
 }
 
-/// Addresses of the bound listeners.
-struct ListenAddresses {
-    pulls: SocketAddr,
-    admin: SocketAddr,
-    peers: HostPort,
-}
-
-fn banner(
-    directory: &Directory,
-    cluster: &ClusterOptions,
-    configured: Configured,
-    token: Option<(Secret, AdminTokenSource)>,
-    at: &ListenAddresses,
-) -> Banner {
-    let Configured { configuration, warnings } = configured;
-    let nodes: Vec<String> = cluster.nodes.iter().map(ToString::to_string).collect();
-    Banner {
-        listen: at.pulls,
-        admin: at.admin,
-        data_dir: directory.path().to_owned(),
-        token,
-        details: vec![("Nodes", nodes.join(", ")), ("Peers", at.peers.to_string())],
-        warnings,
-        ..Banner::of(first_start::first_registry(&configuration))
-    }
-}
-
-/// Reports on both listeners that this gateway is not ready.
+/// Temporary HTTP servers on the pull and admin listeners, which answer "not ready" while the gateway waits for the
+/// nodes.
 struct StartingListeners {
     stop: CancellationToken,
     servers: Vec<tokio::task::JoinHandle<()>>,
@@ -201,24 +128,24 @@ impl StartingListeners {
         let stop = CancellationToken::new();
         let serve = |listener: SharedListener| {
             let transport = ListenerTransport::of(certificate.cloned());
-            let load = Load::default();
+            let requests = Running::default();
             tokio::spawn(http_server::serve(
                 Box::new(listener),
                 transport,
                 Arc::new(WHY),
-                load,
+                requests,
                 stop.clone(),
-                LAST_QUESTION,
+                limits::LAST_REQUEST_TIMEOUT,
             ))
         };
         Self { servers: listeners.into_iter().map(serve).collect(), stop }
     }
 
-    /// Stops serving. Afterwards the gateway uses the listeners.
+    /// Stops the temporary "not ready" servers, so that the gateway can take over their listeners.
     async fn end(self) {
         self.stop.cancel();
         for server in self.servers {
-            // A task that panicked has released its listener as well.
+            // A join error is ignored, because a task that panicked has released its listener too.
             let _ = server.await;
         }
     }

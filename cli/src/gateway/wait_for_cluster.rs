@@ -1,8 +1,8 @@
-//! Waits for the cluster, and stores the first configuration there.
+//! Waits at the start of a gateway until a node answers, and creates the initial configuration if the cluster has none.
 
 use std::time::Duration;
 
-use roadstead_base::secrets::encryption::Keyring;
+use roadstead_cli_common::time_limits::POLL_EVERY;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::metadata::query::Consistency;
@@ -10,47 +10,39 @@ use roadstead_proto::metadata::{MetaError, MetaStore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::directory::{SecretKeyError, secret_key};
+use crate::directory::SecretKey;
 use crate::settings::Settings;
-use crate::startup::configure::{self, ConfigureError, Configured};
+use crate::startup::error::ServerError;
 use crate::startup::first_start;
+use crate::startup::initial_configuration::{
+    ConfigureError, Configured, configure, has_other_admin_token, put_admin_token, settings_without_effect,
+};
 
-/// Pause before the next attempt.
-const PAUSE: Duration = Duration::from_millis(500);
-/// Interval of log messages while waiting.
+/// How often a warning is logged while the gateway waits for a metadata node to answer.
 const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum JoinError {
-    #[error(transparent)]
-    SecretKey(#[from] SecretKeyError),
-    #[error(transparent)]
-    Configure(#[from] ConfigureError),
-}
-
-/// Settings and secrets of this gateway.
+/// The settings and secrets that a starting gateway checks against the cluster's stored configuration, or stores there.
 pub(crate) struct JoinCredentials<'a> {
-    /// Ignored where they differ from the stored configuration.
+    /// The gateway's settings. The upstreams that they list are used only if the cluster has no configuration yet.
     pub(crate) settings: &'a Settings,
-    /// Has to open the stored passwords.
-    pub(crate) keyring: &'a Keyring,
-    /// Source of the key, for messages.
-    pub(crate) key_origin: &'a str,
-    /// Stored as the admin token, if there is one.
+    /// The secret key, which must be able to decrypt the stored upstream passwords.
+    pub(crate) key: &'a SecretKey,
+    /// The gateway's admin token, if it has one. It replaces the admin token that the cluster has stored.
     pub(crate) token: Option<&'a Secret>,
 }
 
-/// Returns once a node has answered and a registry exists, or `None` if `stop` is cancelled before.
+/// Waits until a metadata node answers, and returns the cluster's configuration. Creates the initial configuration if
+/// there is none. Returns `None` if `stop` is cancelled first.
 pub(crate) async fn join(
     meta: &dyn MetaStore,
     credentials: &JoinCredentials<'_>,
     stop: &CancellationToken,
-) -> Result<Option<Configured>, JoinError> {
+) -> Result<Option<Configured>, ServerError> {
     let mut last_warning: Option<Instant> = None;
     loop {
         let Some(attempt) = stop.run_until_cancelled(attempt(meta, credentials)).await else { return Ok(None) };
         let error = match attempt {
-            Err(JoinError::Configure(ConfigureError::Metadata(
+            Err(ServerError::Configure(ConfigureError::Metadata(
                 error @ (MetaError::Unavailable(_) | MetaError::NotLeader { .. }),
             ))) => error,
             other => return other.map(Some),
@@ -59,13 +51,13 @@ pub(crate) async fn join(
             last_warning = Some(Instant::now());
             tracing::warn!(%error, "waiting for the nodes: not ready until one answers");
         }
-        if stop.run_until_cancelled(tokio::time::sleep(PAUSE)).await.is_none() {
+        if stop.run_until_cancelled(tokio::time::sleep(POLL_EVERY)).await.is_none() {
             return Ok(None);
         }
     }
 }
 
-async fn attempt(meta: &dyn MetaStore, credentials: &JoinCredentials<'_>) -> Result<Configured, JoinError> {
+async fn attempt(meta: &dyn MetaStore, credentials: &JoinCredentials<'_>) -> Result<Configured, ServerError> {
     match meta.configuration(Consistency::Linearizable).await {
         Ok(stored) => with_quorum(meta, credentials, stored).await,
         Err(error) => without_quorum(meta, credentials, error).await,
@@ -76,42 +68,44 @@ async fn with_quorum(
     meta: &dyn MetaStore,
     credentials: &JoinCredentials<'_>,
     stored: Configuration,
-) -> Result<Configured, JoinError> {
-    secret_key::prove(credentials.keyring, &stored, || credentials.key_origin.to_owned())?;
-    let JoinCredentials { settings, keyring, token, .. } = credentials;
-    let mut configured = configure::configure(meta, &stored, settings, keyring, *token).await?;
-    // Another gateway may have stored the first configuration in the meantime.
-    secret_key::prove(credentials.keyring, &configured.configuration, || credentials.key_origin.to_owned())?;
+) -> Result<Configured, ServerError> {
+    credentials.key.prove(&stored)?;
+    let JoinCredentials { settings, key, token } = credentials;
+    let mut configured = configure(meta, &stored, settings, &key.keyring, *token).await?;
+    // Checks a second time that this gateway's key decrypts the stored passwords. Another gateway may have stored the
+    // initial configuration meanwhile, with a different key.
+    credentials.key.prove(&configured.configuration)?;
     if let Some(token) = credentials.token {
-        let replaces = configure::has_other_admin_token(&configured.configuration, token).then(|| {
+        let replaces = has_other_admin_token(&configured.configuration, token).then(|| {
             "the admin token of this gateway has replaced the stored one, which is never accepted again: set the new one on all \
              gateways".to_owned()
         });
-        configured.warnings.extend(configure::put_admin_token(meta, token).await?.or(replaces));
+        configured.warnings.extend(put_admin_token(meta, token).await?.or(replaces));
     }
     Ok(configured)
 }
 
-/// The local state of one node is enough to serve pulls: a gateway that restarts without a quorum must not wait for it.
+/// Reads the configuration from a single raft node, whose copy may be stale. That is enough to serve pulls, so a
+/// gateway can restart even while the nodes have no quorum.
 async fn without_quorum(
     meta: &dyn MetaStore,
     credentials: &JoinCredentials<'_>,
     error: MetaError,
-) -> Result<Configured, JoinError> {
+) -> Result<Configured, ServerError> {
     let local = meta.configuration(Consistency::Local).await;
     let Ok(configuration) = local else { return Err(ConfigureError::from(error).into()) };
     if first_start::first_registry(&configuration).is_none() {
         return Err(ConfigureError::from(error).into());
     }
-    secret_key::prove(credentials.keyring, &configuration, || credentials.key_origin.to_owned())?;
+    credentials.key.prove(&configuration)?;
     let mut warnings = vec![format!(
         "the nodes have no quorum ({error}): this gateway uses the configuration of one node, and changes nothing"
     )];
-    if credentials.token.is_some_and(|token| configure::has_other_admin_token(&configuration, token)) {
+    if credentials.token.is_some_and(|token| has_other_admin_token(&configuration, token)) {
         let warning = "the admin token of this gateway is not the stored one, and is not accepted: if it is a new one, restart this \
                        gateway when the nodes have a quorum";
         warnings.push(warning.to_owned());
     }
-    warnings.extend(configure::settings_without_effect(credentials.settings, &configuration));
+    warnings.extend(settings_without_effect(credentials.settings, &configuration));
     Ok(Configured { configuration, warnings })
 }

@@ -1,17 +1,17 @@
 //! Calls the Kubernetes API as the service account of this pod, for objects of its namespace.
 //!
-//! Three kinds of request do not justify the build time of a client library with the types of the whole API.
+//! Only three kinds of request are needed (get, create, delete), so a client library, which is slow to build, is not
+//! used.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Method, StatusCode};
+use roadstead_cli_common::time_limits::QUERY_TIMEOUT;
 use roadstead_https::{Certificates, HttpVersion, PemError, client_builder};
 use serde_json::{Value, json};
 
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct ApiServer {
     client: reqwest::Client,
@@ -47,13 +47,13 @@ impl ApiServer {
         let host = if host.contains(':') { format!("[{host}]") } else { host };
         let authority = Certificates::from_pem(account_file("ca.crt")?.as_bytes())?;
         Ok(Self {
-            client: client_builder([&authority], None, HttpVersion::Auto).no_proxy().timeout(TIMEOUT).build()?,
+            client: client_builder([&authority], None, HttpVersion::Auto).no_proxy().timeout(QUERY_TIMEOUT).build()?,
             url: format!("https://{host}:{}", variable("KUBERNETES_SERVICE_PORT")?),
             namespace: account_file("namespace")?,
         })
     }
 
-    /// `None` if the object does not exist.
+    /// Reads an object. `None` if it does not exist.
     pub(super) async fn get(&self, resource: Resource, name: &str) -> Result<Option<Value>, ApiServerError> {
         match self.request(Method::GET, format!("{}/{name}", self.collection(resource)), None).await {
             Err(ApiServerError::Response { status: StatusCode::NOT_FOUND, .. }) => Ok(None),
@@ -61,12 +61,12 @@ impl ApiServer {
         }
     }
 
-    /// Fails if the object exists.
+    /// Creates an object. Fails if it already exists.
     pub(super) async fn create(&self, resource: Resource, object: Value) -> Result<Value, ApiServerError> {
         self.request(Method::POST, self.collection(resource), Some(object)).await
     }
 
-    /// Fails if the object has changed since it was read.
+    /// Deletes an object. Fails if it has changed since `object` was read.
     pub(super) async fn delete(&self, resource: Resource, name: &str, object: &Value) -> Result<(), ApiServerError> {
         let options = json!({"preconditions": {"resourceVersion": object["metadata"]["resourceVersion"]}});
         self.request(Method::DELETE, format!("{}/{name}", self.collection(resource)), Some(options)).await.map(drop)
@@ -82,7 +82,7 @@ impl ApiServer {
     }
 
     async fn request(&self, method: Method, url: String, body: Option<Value>) -> Result<Value, ApiServerError> {
-        // The kubelet replaces the token before it expires.
+        // The token file is read for each request, because the kubelet replaces the token before it expires.
         let mut request = self.client.request(method, url).bearer_auth(account_file("token")?);
         if let Some(body) = body {
             request = request.header(CONTENT_TYPE, "application/json").body(body.to_string());

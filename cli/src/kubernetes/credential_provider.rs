@@ -1,7 +1,8 @@
-//! The credential provider of the kubelet (<https://kubernetes.io/docs/reference/config-api/kubelet-credentialprovider.v1/>).
+//! The credential provider of the kubelet
+//! (<https://kubernetes.io/docs/reference/config-api/kubelet-credentialprovider.v1/>).
 //!
-//! The kubelet sends an image and a token of the pod's service account. The response names that token as the password, and Roadstead
-//! judges it as it does the ID token of a CI job. No server is called here.
+//! The kubelet sends an image and a token of the pod's service account. The response returns that token as the registry
+//! password. The server later verifies it like the OIDC ID token of a CI job. This command calls no server.
 
 use std::io::Read;
 
@@ -35,7 +36,8 @@ pub(super) fn respond(input: impl Read) -> Result<Value, RequestError> {
         "apiVersion": "credentialprovider.kubelet.k8s.io/v1",
         "kind": "CredentialProviderResponse",
         "cacheKeyType": "Registry",
-        // The kubelet caches the token itself, and renews it in time.
+        // Tells the kubelet not to cache these credentials. It already caches the service account token, and renews it
+        // in time.
         "cacheDuration": "0s",
         "auth": {registry: {"username": "kubelet", "password": service_account_token}},
     }))

@@ -1,4 +1,4 @@
-//! Keeps the members of the cluster in step with the pods of a release.
+//! Keeps the members of the raft group consistent with the node pods of a Helm release.
 
 use std::fmt::Write as _;
 use std::net::ToSocketAddrs as _;
@@ -22,7 +22,8 @@ pub(super) enum MemberError {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CheckError {
-    /// One line, because Helm 4 escapes line breaks.
+    /// The change would stop pods whose nodes are still raft members. The message is a single line, because Helm 4
+    /// prints line breaks as escape sequences.
     #[error(
         "this change would stop nodes that are still members, and the cluster could lose its quorum; first remove them: {}; then \
          repeat the change; then delete their volumes: `{deletion}`. Helm keeps a refused rollback pending: to give it up, roll \
@@ -43,7 +44,7 @@ pub(crate) enum CheckError {
     NoSpareVoter(u64),
 }
 
-/// Initializes the cluster if there is none, and adds the nodes that it lacks.
+/// Initialises the raft cluster if there is none, and adds each node of `--member` that is not yet a member.
 pub(super) async fn add_missing(identity: &Identity, flags: &Setup) -> Result<(), MemberError> {
     let (admin, status) = match (find_cluster(Some(identity), &flags.nodes).await?, flags.nodes.first()) {
         (Some(found), _) => found,
@@ -55,7 +56,7 @@ pub(super) async fn add_missing(identity: &Identity, flags: &Setup) -> Result<()
         }
         (None, _) => return Err(MemberError::NoCluster),
     };
-    // Adding a voter again would change nothing, but fails while that node is down.
+    // Existing members are skipped. Adding a voter again changes nothing, but the call fails while that node is down.
     for member in &flags.members {
         if !status.nodes.iter().any(|node| node.node == member.number && (node.voter || flags.learner)) {
             add(&admin, member.number, &member.address, !flags.learner).await?;
@@ -64,10 +65,11 @@ pub(super) async fn add_missing(identity: &Identity, flags: &Setup) -> Result<()
     Ok(())
 }
 
-/// Checks that none of the nodes that are to stop is a member. Returns what was found.
+/// Runs before a Helm upgrade or rollback. Fails if the change would stop a node that is still a raft member, or if a
+/// rolling restart would lose the quorum. Returns a message for the log.
 pub(super) async fn check_removed(identity: Option<Identity>, flags: &Check) -> Result<&'static str, CheckError> {
     let Check { namespace, stateful_set, replicas, nodes, .. } = flags;
-    // The name of a pod resolves while the pod exists, also if it is not ready.
+    // Finds the existing pods by DNS: a pod's name resolves for as long as the pod exists, even if it is not ready.
     let pods: Vec<&Member> = nodes.iter().filter(|node| node.address.to_string().to_socket_addrs().is_ok()).collect();
     if pods.is_empty() && ("kubernetes.default.svc", 443).to_socket_addrs().is_err() {
         return Err(CheckError::NoDns);
@@ -77,7 +79,8 @@ pub(super) async fn check_removed(identity: Option<Identity>, flags: &Check) -> 
         Ok(Some((_, status))) => status,
         Ok(None) => return Ok("There is no cluster yet.\n"),
         Err(error) if pods.iter().any(|pod| pod.number > *replicas) => return Err(CheckError::Unknown(error)),
-        // The change may be the repair.
+        // An unreachable cluster does not block a change that stops no pod, because that change may be what repairs the
+        // cluster.
         Err(_) => return Ok("The cluster does not respond, but no pod is stopped.\n"),
     };
     let is_stopped_member = |number: &u64| number > replicas && status.nodes.iter().any(|node| node.node == *number);
@@ -95,8 +98,9 @@ pub(super) async fn check_removed(identity: Option<Identity>, flags: &Check) -> 
     }
 }
 
-/// A voter that is down, if the cluster has a quorum and would lose it. Kubernetes first restarts the pod with the highest number,
-/// however the others are, and continues when that is ready.
+/// Checks whether a rolling restart would lose the raft quorum, and if so returns a voter that is down. Kubernetes
+/// first restarts the pod with the highest number, whatever the state of the others, and continues once that pod is
+/// ready. The restart is therefore safe if the highest pod is one of those that are already down.
 fn blocking_voter(status: &StatusResponse) -> Option<u64> {
     let voters = || status.nodes.iter().filter(|node| node.voter);
     let is_down = |node: &&NodeStatus| matches!(node.role(), NodeRole::Unknown | NodeRole::Waiting | NodeRole::Stopped);
@@ -106,8 +110,9 @@ fn blocking_voter(status: &StatusResponse) -> Option<u64> {
     down.first().copied().filter(|_| has_no_spare && !down.contains(&first))
 }
 
-/// The first node that is in a cluster. `None` only if all nodes say that they are in none: if one node has lost its volume while
-/// the others are unreachable, it must not found a second cluster.
+/// Returns the first of `nodes` that is a member of a raft cluster. Returns `None` only if every node answers that it
+/// is in no cluster; an unreachable node gives an error. This keeps a node that lost its volume from initialising a
+/// second cluster while the others are unreachable.
 async fn find_cluster(
     identity: Option<&Identity>,
     nodes: &[HostPort],

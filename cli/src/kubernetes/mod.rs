@@ -1,33 +1,29 @@
-//! `roadstead kubernetes`: what the Helm chart runs in its Jobs and on the machines, and the credential provider of the kubelet.
+//! `roadstead kubernetes`: the commands that the Helm chart runs in its Jobs and on each Kubernetes node, and the
+//! credential provider for the kubelet.
 
 mod api_server;
+mod containerd_hosts_files;
 mod credential_provider;
 mod flags;
 mod members;
-mod mirror;
 mod secrets;
 mod stuck_pods;
 
 use std::error::Error;
-use std::time::Duration;
 
 use api_server::ApiServer;
 use flags::{Check, Setup};
 pub(crate) use flags::{Command, LONG_ABOUT};
 use roadstead_cli_common::exit::{OutputError, print, progress, sentence};
+use roadstead_cli_common::time_limits::POLL_EVERY;
 use roadstead_rpc::ProcessRole;
 
 use crate::settings::tls::TlsError;
-use crate::startup::process::ProcessError;
-
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KubernetesError {
     #[error(transparent)]
     Output(#[from] OutputError),
-    #[error(transparent)]
-    Process(#[from] ProcessError),
     #[error(transparent)]
     Tls(#[from] TlsError),
     #[error(transparent)]
@@ -35,22 +31,23 @@ pub(crate) enum KubernetesError {
     #[error(transparent)]
     Members(#[from] members::CheckError),
     #[error(transparent)]
-    Mirror(#[from] mirror::MirrorError),
+    Mirror(#[from] containerd_hosts_files::MirrorError),
     #[error(transparent)]
     CredentialProvider(#[from] credential_provider::RequestError),
 }
 
-pub(crate) fn run(command: Command) -> Result<(), KubernetesError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(ProcessError::from)?;
+#[tokio::main(flavor = "current_thread")]
+pub(crate) async fn run(command: Command) -> Result<(), KubernetesError> {
     match command {
-        Command::Setup(flags) => runtime.block_on(setup(&flags)),
-        Command::Check(flags) => runtime.block_on(check(&flags)),
-        Command::Mirror(flags) => Ok(runtime.block_on(mirror::run(&flags))?),
+        Command::Setup(flags) => setup(&flags).await,
+        Command::Check(flags) => check(&flags).await,
+        Command::Mirror(flags) => Ok(containerd_hosts_files::run(&flags).await?),
         Command::CredentialProvider => Ok(print(&credential_provider::respond(std::io::stdin())?)?),
     }
 }
 
-/// Never gives up, because a volume, a machine or a DNS record may appear hours after the installation.
+/// Creates the Secrets and forms the cluster. Each step is retried for ever, because a volume, a machine or a DNS
+/// record may appear hours after the installation.
 async fn setup(flags: &Setup) -> Result<(), KubernetesError> {
     let api = ApiServer::of_pod()?;
     until_done(async || secrets::create_missing(&api, flags).await).await;
@@ -63,7 +60,8 @@ async fn setup(flags: &Setup) -> Result<(), KubernetesError> {
 }
 
 async fn check(flags: &Check) -> Result<(), KubernetesError> {
-    // Tools that do not tell an installation from an upgrade run this before the Secret exists.
+    // This check is a Helm upgrade hook, but some deployment tools run it on the first installation too. The
+    // certificate does not exist then, and neither does a cluster to check.
     if flags.cluster_tls.certificate.as_ref().is_some_and(|file| !file.exists()) {
         return Ok(print(&"The nodes have no certificate yet, so there is no cluster.\n")?);
     }
@@ -83,6 +81,6 @@ async fn until_done<T, E: Error + 'static>(step: impl AsyncFn() -> Result<T, E>)
             progress(format_args!("waiting: {reason}"));
             previous = reason;
         }
-        tokio::time::sleep(RETRY_INTERVAL).await;
+        tokio::time::sleep(POLL_EVERY).await;
     }
 }

@@ -1,13 +1,13 @@
-//! Creates the Secrets of a release, unless they exist. It never changes one.
+//! Creates the Kubernetes Secrets of a Helm release if they are missing. Existing Secrets are never changed.
 //!
-//! They are not in the chart's manifest, because a rollback would restore former values, and each rendering without access to the
-//! cluster would generate new ones. They have no labels, so that no tool takes them for leftovers of the release and prunes them.
+//! The chart does not template these Secrets: a rollback would restore former values, and each rendering without access
+//! to the cluster would generate new values. The Secrets have no labels, so that no tool mistakes them for leftovers of
+//! the release and prunes them.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use roadstead_cli_common::exit::progress;
 use roadstead_proto::configuration::secret::Secret;
-use roadstead_proto::image::digest::encode_hex;
 use roadstead_rpc::identity::CertificateError;
 use roadstead_rpc::{Identity, IdentityPem, ProcessRole};
 use serde_json::{Value, json};
@@ -16,8 +16,8 @@ use super::api_server::{ApiServer, ApiServerError, Resource};
 use super::flags::Setup;
 use crate::tls::authority::{Authority, AuthorityError, Subject, Validity};
 
-/// Ten years. Nothing renews these certificates.
-const VALID: std::time::Duration = std::time::Duration::from_secs(3650 * 24 * 3600);
+/// The validity of the generated certificates: ten years, because nothing renews them.
+const VALID: std::time::Duration = std::time::Duration::from_hours(3650 * 24);
 const TLS: &str = "kubernetes.io/tls";
 
 #[derive(Debug, thiserror::Error)]
@@ -28,6 +28,8 @@ pub(super) enum SecretError {
     Authority(#[from] AuthorityError),
     #[error("the certificate of the nodes cannot be used")]
     Certificate(#[from] CertificateError),
+    #[error("the operating system provides no random numbers")]
+    Random(#[from] std::io::Error),
     #[error("the Secret {0} does not exist")]
     Missing(String),
     #[error("the Secret {secret} has no key {key}")]
@@ -43,12 +45,15 @@ pub(super) async fn create_missing(api: &ApiServer, flags: &Setup) -> Result<(),
     if let Some(name) = &flags.keys
         && api.get(Resource::Secret, name).await?.is_none()
     {
+        let random = || crate::random::hex(32);
         let keys = json!({"secret-key": random()?, "admin-token": random()?, "metrics-token": random()?});
         create(api, name, "Opaque", &keys).await?;
     }
     let Some(authority_name) = &flags.authority else { return Ok(()) };
-    let (node, gateway) = (&flags.node_certificate, &flags.gateway_certificate);
-    // Nodes may administer the cluster in any case. With the role `admin`, `roadstead cluster` works in their pods.
+    let node = &flags.node_certificate;
+    let gateway = &flags.gateway_certificate;
+    // The nodes' certificate also gets the role `admin`, so that `roadstead cluster` works in their pods. This grants
+    // nothing new, because nodes may administer the cluster anyway.
     let certificates =
         [(node, vec![ProcessRole::Node, ProcessRole::Admin], gateway), (gateway, vec![ProcessRole::Gateway], node)];
     for (name, roles, other) in certificates {
@@ -81,7 +86,9 @@ pub(super) async fn identity(api: &ApiServer, name: &str) -> Result<Identity, Se
     })?)
 }
 
-/// The authority is stored first, so that both certificates come from it, also if a Job is interrupted or two run at once.
+/// Returns the Secret with the certificate authority, and creates it if it is missing. It is stored before any
+/// certificate is issued, so that nodes and gateways get the same authority even if a Job is interrupted or two Jobs
+/// run at once.
 async fn authority(api: &ApiServer, name: &str) -> Result<Value, SecretError> {
     if let Some(secret) = api.get(Resource::Secret, name).await? {
         return Ok(secret);
@@ -104,11 +111,4 @@ fn text(secret: &Value, key: &'static str) -> Result<String, SecretError> {
     bytes
         .and_then(|bytes| String::from_utf8(bytes).ok())
         .ok_or_else(|| SecretError::Key { secret: name.to_owned(), key })
-}
-
-/// 64 random hexadecimal digits.
-fn random() -> Result<String, AuthorityError> {
-    let mut bytes = [0; 32];
-    getrandom::fill(&mut bytes).map_err(|error| AuthorityError::Random(error.to_string()))?;
-    Ok(encode_hex(&bytes))
 }

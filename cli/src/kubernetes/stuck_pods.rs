@@ -1,7 +1,8 @@
-//! Replaces pods of nodes that cannot start with an earlier specification.
+//! Deletes node pods that have an outdated pod specification and cannot start, so that the StatefulSet recreates them.
 //!
-//! A StatefulSet updates one pod and waits until it is ready, but a node is ready only while a majority runs. If the other pods cannot
-//! start, for example because their image does not exist, the corrected specification would never reach them.
+//! A StatefulSet updates one pod and waits until it is ready, but a node is ready only while a majority runs. If the
+//! other pods cannot start, for example because their image does not exist, the corrected specification would never
+//! reach them.
 
 use roadstead_cli_common::exit::progress;
 use serde_json::Value;
@@ -36,7 +37,8 @@ pub(super) async fn replace(api: &ApiServer, stateful_set: &str, members: &[Memb
     Ok(())
 }
 
-/// The pods of other revisions that do not run. `None` until a pod of `revision` runs: that revision might be the faulty one.
+/// Returns the pods that are not running and do not have the StatefulSet's newest `revision`. Returns `None` until at
+/// least one pod of that revision runs, because the new revision might itself be faulty.
 fn stuck<'a>(pods: &'a [Value], revision: &Value) -> Option<Vec<&'a Value>> {
     let runs = |pod: &Value| {
         let mut containers = pod["status"]["containerStatuses"].as_array().into_iter().flatten();

@@ -12,13 +12,13 @@ use crate::startup::banner::reachable;
 #[derive(Debug)]
 pub(crate) struct Banner {
     pub(crate) node: u64,
-    /// Listen address for nodes and gateways.
+    /// The address on which this node accepts gRPC connections from other nodes and from gateways.
     pub(crate) listen: SocketAddr,
-    /// Address at which other nodes reach it.
+    /// The address at which the other raft nodes reach this node.
     pub(crate) address: HostPort,
     /// Listen address for metrics and health probes.
     pub(crate) admin: SocketAddr,
-    /// Whether that listener uses TLS.
+    /// Whether the listener for metrics and health probes uses TLS.
     pub(crate) admin_has_tls: bool,
     pub(crate) data_dir: PathBuf,
     /// Id of the cluster; `None` before the node has joined one.

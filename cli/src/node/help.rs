@@ -1,4 +1,4 @@
-//! The help texts of `roadstead node` around its options.
+//! The prose that `roadstead node --help` prints before and after the list of options.
 
 pub(crate) const LONG_ABOUT: &str = "\
 Store the metadata of a cluster, as one of its nodes. Three nodes tolerate the loss of one, five nodes the loss of two.

@@ -7,48 +7,26 @@ mod settings;
 
 use std::io::{self, Write as _};
 use std::sync::Arc;
-use std::time::Duration;
 
 use banner::Banner;
 use roadstead_base::http_server::{self, ListenerTransport};
-use roadstead_base::metrics::load::Load;
-use roadstead_base::telemetry::{Telemetry, TelemetryError};
+use roadstead_base::metrics::Running;
+use roadstead_base::telemetry::Telemetry;
 use roadstead_node::{Compaction, Components, Config, Formation, Node, StartError, Timing, grpc};
+use roadstead_proto::limits;
 use roadstead_rpc::{Dialer, ProcessRole};
 use tokio_util::sync::CancellationToken;
 
 use crate::directory;
 use crate::settings::Overrides;
 use crate::startup::certificate_reload::Certificates;
-use crate::startup::listen::{self, ListenError};
-use crate::startup::process::{self, ProcessError};
+use crate::startup::error::ServerError;
+use crate::startup::listen;
+use crate::startup::process;
 use crate::startup::process_metrics;
 pub(crate) use help::{AFTER_LONG_HELP, LONG_ABOUT};
 use probes::Probes;
 pub(crate) use settings::{NodeOptions, Settings, SettingsError};
-
-/// Time limit for open probe requests at shutdown.
-const LAST_QUESTION: Duration = Duration::from_secs(1);
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum NodeError {
-    #[error(transparent)]
-    Process(#[from] ProcessError),
-    #[error(transparent)]
-    Listen(#[from] ListenError),
-    #[error(transparent)]
-    Telemetry(#[from] TelemetryError),
-    #[error("the metadata cannot be opened")]
-    Start(#[from] StartError),
-    #[error("nodes and gateways cannot be served")]
-    Serve(#[from] tonic::transport::Error),
-    /// The node stopped because of an error.
-    #[error("node {node} stopped: {reason}")]
-    Stopped { node: u64, reason: String },
-    /// State could not be written at shutdown.
-    #[error("the metadata was not closed in good order; nothing that was acknowledged is lost")]
-    Close(#[source] io::Error),
-}
 
 /// Reads and validates the settings. Writes nothing.
 pub(crate) fn plan(options: Overrides<NodeOptions>) -> Result<Settings, SettingsError> {
@@ -56,11 +34,11 @@ pub(crate) fn plan(options: Overrides<NodeOptions>) -> Result<Settings, Settings
 }
 
 /// Serves until a signal ends it.
-pub(crate) fn run(settings: Settings) -> Result<(), NodeError> {
+pub(crate) fn run(settings: Settings) -> Result<(), ServerError> {
     process::run("node", settings.options.log_format, |shutdown| serve(settings, shutdown))
 }
 
-async fn serve(settings: Settings, shutdown: CancellationToken) -> Result<(), NodeError> {
+async fn serve(settings: Settings, shutdown: CancellationToken) -> Result<(), ServerError> {
     let Settings { options, identity, certificate, metrics_token } = settings;
     let (listener, listens_at) = listen::bind(options.listen, "--listen").await?;
     let (admin, admin_at) = listen::bind(options.admin_listen, "--admin-listen").await?;
@@ -91,9 +69,9 @@ async fn serve(settings: Settings, shutdown: CancellationToken) -> Result<(), No
         Box::new(admin),
         ListenerTransport::of(certificate),
         Arc::new(probes.clone()),
-        Load::default(),
+        Running::default(),
         admin_stop.clone(),
-        LAST_QUESTION,
+        limits::LAST_REQUEST_TIMEOUT,
     ));
     let banner = Banner {
         node: options.node_id,
@@ -101,12 +79,12 @@ async fn serve(settings: Settings, shutdown: CancellationToken) -> Result<(), No
         address,
         admin: admin_at,
         admin_has_tls,
-        // Absolute, for messages: operators do not know the working directory of a service.
+        // The banner shows the absolute path, because operators may not know the working directory of a service.
         data_dir: options.data_dir.canonicalize().unwrap_or(options.data_dir),
         cluster: node.cluster().map(str::to_owned),
         tls: identity.is_some(),
     };
-    // Standard output may be closed, which is no reason to stop.
+    // An error in printing the start-up banner is ignored: a closed standard output is no reason to stop the server.
     let _ = write!(io::stdout(), "{banner}");
     tracing::info!(node = banner.node, listen = %banner.listen, address = %banner.address, "serving");
 
@@ -119,19 +97,20 @@ async fn serve(settings: Settings, shutdown: CancellationToken) -> Result<(), No
             std::future::pending::<()>().await;
         };
         tokio::select! {
-            served = &mut serving => served.map_err(NodeError::from),
+            served = &mut serving => served.map_err(ServerError::from),
             () = ending => Ok(()),
             reason = node.stopped() => {
                 shutdown.cancel();
-                // Only the first error is reported.
+                // The result of the gRPC server is ignored, because the reason why the node stopped is the error to
+                // report.
                 let _ = serving.await;
-                Err(NodeError::Stopped { node: banner.node, reason })
+                Err(ServerError::NodeStopped { node: banner.node, reason })
             }
         }
     };
-    let closed = node.shutdown().await.map_err(NodeError::Close);
+    let closed = node.shutdown().await.map_err(ServerError::Close);
     admin_stop.cancel();
-    // Errors of the probe server at shutdown lose no data.
+    // An error of the metrics and probe server is ignored at shutdown, because it loses no data.
     let _ = admin.await;
     tracing::info!("ended");
     served.and(closed)

@@ -69,7 +69,7 @@ pub(crate) struct NodeOptions {
 impl Default for NodeOptions {
     fn default() -> Self {
         Self {
-            // No default: 0 is refused.
+            // The node ID is required. 0 stands for "not set", and validation rejects it.
             node_id: 0,
             data_dir: "./roadstead-node".into(),
             listen: SocketAddr::from(([127, 0, 0, 1], 7000)),

@@ -1,4 +1,4 @@
-//! The help texts of `roadstead serve` around its options.
+//! The prose that `roadstead serve --help` prints before and after the list of options.
 
 pub(crate) const LONG_ABOUT: &str = "\
 Serve pulls: gateway, metadata and blobs in one process.

@@ -1,4 +1,4 @@
-//! `roadstead serve`: gateway, one-member node and local directory in one process.
+//! `roadstead serve`: runs a gateway and a single-member raft node in one process.
 //!
 //! This file has the default data directory. All other settings, the data directory and the steps of a start are
 //! shared with the other roles: see `settings/`, `directory/`, `startup/`.
@@ -13,19 +13,21 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 
 use roadstead_cli_common::text_forms::DurationText;
-use roadstead_upstream::ReqwestExchange;
 use roadstead_upstream::transport::reqwest_exchange::TransportError;
 use tokio_util::sync::CancellationToken;
 
 use crate::settings::{self, Overrides, PullOptions, RoleDefaults, SettingsError};
-use crate::startup::listen::{ListenError, Listeners};
-use crate::startup::process::{self, ProcessError};
+use crate::startup::error::ServerError;
+use crate::startup::http_clients::HttpClients;
+use crate::startup::listen::Listeners;
+use crate::startup::process;
 use crate::startup::restore::Wanted;
 pub(crate) use help::{AFTER_LONG_HELP, LONG_ABOUT};
 pub(crate) use start::Plan;
-use start::{StartError, Started};
+use start::Started;
 
-// No drain delay: there is no load balancer that has to notice the shutdown.
+// `serve` stops accepting connections immediately on shutdown (no drain delay). It is a single server, so no load
+// balancer needs time to notice.
 const DEFAULTS: RoleDefaults = RoleDefaults { data_dir: "./roadstead-data", drain_delay: DurationText(Duration::ZERO) };
 
 #[derive(Debug, thiserror::Error)]
@@ -34,22 +36,6 @@ pub(crate) enum PlanError {
     Settings(#[from] SettingsError),
     #[error(transparent)]
     Transport(#[from] TransportError),
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ServeError {
-    #[error(transparent)]
-    Process(#[from] ProcessError),
-    #[error(transparent)]
-    Listen(#[from] ListenError),
-    #[error(transparent)]
-    Start(#[from] StartError),
-    /// The node stopped because of an error.
-    #[error("the metadata node stopped: {0}; check the disk that the data directory is on, then start again")]
-    Node(String),
-    /// State could not be written at shutdown.
-    #[error("the metadata was not closed in good order; nothing that was acknowledged is lost")]
-    Close(#[source] io::Error),
 }
 
 impl fmt::Display for Plan {
@@ -65,20 +51,19 @@ pub(crate) fn plan(
     variable: impl Fn(&str) -> Option<OsString>,
 ) -> Result<Plan, PlanError> {
     let settings = settings::resolve(options.merge().map_err(SettingsError::from)?, DEFAULTS, &variable)?;
-    let exchange = ReqwestExchange::new(&settings.transport)?;
-    let identities = ReqwestExchange::new(&settings.transport.clone().to_any_address())?;
-    Ok(Plan { settings, restore, exchange, identities })
+    let clients = HttpClients::new(&settings.transport)?;
+    Ok(Plan { settings, restore, clients })
 }
 
 /// Serves until a signal ends it.
-pub(crate) fn run(plan: Plan) -> Result<(), ServeError> {
+pub(crate) fn run(plan: Plan) -> Result<(), ServerError> {
     process::run("serve", plan.settings.options.log_format, |shutdown| serve(plan, shutdown))
 }
 
-async fn serve(plan: Plan, shutdown: CancellationToken) -> Result<(), ServeError> {
+async fn serve(plan: Plan, shutdown: CancellationToken) -> Result<(), ServerError> {
     let listeners = Listeners::bind(&plan.settings).await?;
     let Started { node, gateway, banner, directory } = start::start(plan, &listeners, &shutdown).await?;
-    // Standard output may be closed, which is no reason to stop.
+    // An error in printing the start-up banner is ignored: a closed standard output is no reason to stop the server.
     let _ = write!(io::stdout(), "{banner}");
     tracing::info!(listen = %banner.listen, admin_listen = %banner.admin, "serving");
 
@@ -90,11 +75,11 @@ async fn serve(plan: Plan, shutdown: CancellationToken) -> Result<(), ServeError
             reason = node.stopped() => {
                 shutdown.cancel();
                 serving.await;
-                Err(ServeError::Node(reason))
+                Err(ServerError::LocalNodeStopped(reason))
             }
         }
     };
-    let closed = node.shutdown().await.map_err(ServeError::Close);
+    let closed = node.shutdown().await.map_err(ServerError::Close);
     drop(directory);
     tracing::info!("ended");
     served.and(closed)

@@ -13,7 +13,8 @@ use roadstead_ui::SignInLink;
 use crate::settings::Settings;
 use crate::settings::anonymous_pull::is_local;
 
-/// A link for the first start of a server that only this machine reaches. `stored` is the configuration before this start.
+/// Creates a single-use admin sign-in link, but only on the first start, for a server that only this machine can reach,
+/// and if standard output is not logged. `stored` is the configuration before this start.
 pub(super) fn create(
     stored: &Configuration,
     settings: &Settings,

@@ -6,13 +6,14 @@ use roadstead_base::config::AnonymousPull;
 
 use super::validate::Settings;
 
-/// Whether only this machine reaches the address. A trusted proxy or a public URL implies that other machines reach it.
+/// Whether the server can be reached only from this machine. That requires a loopback `listen` address, and neither a
+/// trusted proxy nor a public URL, which would imply remote clients.
 pub(crate) fn is_local(settings: &Settings, listen: SocketAddr) -> bool {
     is_loopback(listen) && settings.options.trusted_proxies.is_empty() && settings.public_url.is_none()
 }
 
-/// Whether pulls through this address need no token. By default, local clients need none if only this machine
-/// reaches the address.
+/// Decides whether clients may pull without a token. Without an explicit setting, they may only if the server is
+/// reachable from this machine alone.
 pub(crate) fn anonymous_pull_at(settings: &Settings, listen: SocketAddr) -> AnonymousPull {
     match settings.options.anonymous_pull {
         Some(true) => AnonymousPull::On,

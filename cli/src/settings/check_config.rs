@@ -8,7 +8,8 @@ use super::anonymous_pull::is_loopback;
 use super::options::PullOptions;
 use super::validate::Settings;
 
-/// The output of `--check-config`: a configuration file with all settings. What does not come from it is in comments.
+/// The output of `--check-config`: a configuration file with all settings. Proxies from the environment and warnings
+/// follow as TOML comments.
 impl fmt::Display for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         super::precedence::write_options(f, &self.options)?;
@@ -27,8 +28,8 @@ impl fmt::Display for Settings {
     }
 }
 
-/// Deviations from the hardening checklist (docs/running/security.md). A listener that only this machine reaches
-/// is not exposed to the network.
+/// Lists the settings that deviate from the hardening checklist (docs/running/security.md). Warnings about a listener
+/// are left out if only this machine can reach it.
 fn deviations(settings: &Settings) -> Vec<String> {
     let PullOptions { listen, admin_listen, trusted_proxies, anonymous_pull, .. } = &settings.options;
     let is_exposed = !is_loopback(*listen) || !trusted_proxies.is_empty() || settings.public_url.is_some();

@@ -7,7 +7,7 @@ use clap::ArgAction;
 use roadstead_cli_common::text_forms::{HostPort, listen_address};
 use serde::{Deserialize, Serialize};
 
-// `[cluster]` in the configuration file.
+// The `[cluster]` table of a gateway's configuration file, and the matching flags.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct ClusterOptions {

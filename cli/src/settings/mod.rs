@@ -1,8 +1,8 @@
-//! Settings: command line over environment over configuration file over defaults. All are validated before anything is bound
-//! or written.
+//! The settings of the server commands. A flag overrides an environment variable, which overrides the configuration
+//! file, which overrides the default. All settings are validated before a port is bound or a file is written.
 //!
-//! Settings of a single role are in the folder of that role. Some defaults and limits are constants of
-//! `roadstead_proto::limits`.
+//! Settings that only `gateway` or `node` has are in the folder of that command. Some defaults and limits are constants
+//! of `roadstead_proto::limits`.
 
 pub(crate) mod anonymous_pull;
 mod check_config;

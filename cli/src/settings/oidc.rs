@@ -29,7 +29,8 @@ pub(crate) struct OidcOptions {
     /// Scope to request besides `openid`, `profile` and `email`, such as `groups`. May be repeated
     #[arg(id = "oidc-scopes", long = "oidc-scope", value_name = "SCOPE", value_delimiter = ',')]
     scopes: Vec<String>,
-    /// Parsed only to be rejected with a better message than "unknown field".
+    /// A secret that is written directly in the file. It is parsed only to reject it with a better message than
+    /// "unknown field".
     #[arg(skip)]
     #[serde(skip_serializing)]
     client_secret: Option<IgnoredAny>,
@@ -46,7 +47,7 @@ pub(crate) enum OidcError {
 }
 
 impl OidcOptions {
-    /// Reads the secret. `None` if no option is set.
+    /// Builds the OpenID Connect client settings, and reads the client secret. `None` if no option of `[oidc]` is set.
     pub(super) fn client(&self, variable: Variable<'_>) -> Result<Option<OidcClient>, OidcError> {
         if is_default(self) {
             return Ok(None);

@@ -1,4 +1,5 @@
-//! Options of `roadstead serve`, and of `roadstead gateway` besides those for the cluster.
+//! The options that `roadstead serve` and `roadstead gateway` have in common. The gateway's additional options are in
+//! `cluster_options.rs`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -171,7 +172,9 @@ pub(crate) struct PullOptions {
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) oidc: OidcOptions,
 
-    /// Set in the file of a gateway only, which takes them out and adds their flags itself.
+    /// The `[cluster]` table of the configuration file. Only `roadstead gateway` accepts it, and moves it into
+    /// `GatewayOptions`, which defines the matching flags. `roadstead serve` rejects it. The next field, for
+    /// `[cluster_tls]`, is handled in the same way.
     #[arg(skip)]
     pub(crate) cluster: Option<ClusterOptions>,
     #[arg(skip)]
@@ -199,7 +202,7 @@ impl Default for PullOptions {
             metrics_token_file: None,
             data_dir: None,
             log_format: LogFormat::default(),
-            // The registry that the first start creates.
+            // Registry 1 is the virtual registry that a new server creates on its first start.
             mirror_registry: 1,
             public_url: None,
             trusted_proxies: Vec::new(),
@@ -209,16 +212,17 @@ impl Default for PullOptions {
             allow_upstream_networks: Vec::new(),
             cache_validity: DurationText(limits::TAG_VALIDITY_DEFAULT),
             drain_delay: None,
-            drain_timeout: DurationText(Duration::from_secs(60)),
+            drain_timeout: DurationText(Duration::from_mins(1)),
             min_free_space: SizeText(limits::MIN_FREE_SPACE_DEFAULT),
             storage_budget: None,
-            backup_interval: DurationText(Duration::from_secs(4 * 3600)),
+            backup_interval: DurationText(Duration::from_hours(4)),
             protected_images: Vec::new(),
             blob_memory: None,
             blob_disk: None,
             parallel_ranges: true,
             manifest_memory: SizeText(defaults.manifest_memory),
-            // docker and containerd download three layers at a time, and prefetches run ahead of them.
+            // The number of layers that the server downloads at once before the client requests them. docker and
+            // containerd request three at a time, so four keeps the server ahead.
             prefetch: 4,
             registries_per_group: defaults.registries_per_group,
             upstreams_per_registry: defaults.upstreams_per_registry,

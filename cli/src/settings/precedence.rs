@@ -1,7 +1,8 @@
-//! The layers of a role's settings: the command line, the environment, the configuration file and the defaults.
+//! Merges the settings of a server command from the command line, the environment, the configuration file and the
+//! defaults.
 //!
-//! One struct per role describes all of them. Its fields are the flags and variables (by clap) and the keys of the file (by
-//! serde, with the defaults).
+//! Each server command has one options struct for all these sources. clap derives the flags and variables from its
+//! fields, and serde derives the keys of the file and the defaults.
 
 use std::ffi::OsStr;
 use std::fmt;
@@ -24,7 +25,7 @@ struct ConfigurationFile {
     check_config: bool,
 }
 
-/// Options of a role from the command line and the environment. clap has validated their types.
+/// The options of a server command that were given as flags or environment variables. clap has validated their types.
 #[derive(Debug, Clone)]
 pub(crate) struct Overrides<T> {
     file: ConfigurationFile,
@@ -33,14 +34,14 @@ pub(crate) struct Overrides<T> {
 }
 
 impl<T: Args + DeserializeOwned> Overrides<T> {
-    /// The options of a role that is started without flags, but for this configuration file.
+    /// Reads the options from the environment alone, as if the command were started with no flag other than `--config`.
     pub(crate) fn of_environment(config: Option<&Path>) -> Result<Self, clap::Error> {
         let command = without_empty_variables(Self::augment_args(Command::new("roadstead").no_binary_name(true)));
         let flag = config.into_iter().flat_map(|file| [OsStr::new("--config"), file.as_os_str()]);
         Self::from_arg_matches(&command.try_get_matches_from(flag)?)
     }
 
-    /// Whether the role should print its settings instead of starting.
+    /// Whether `--check-config` is set: the command then prints its settings instead of starting.
     pub(crate) fn is_check(&self) -> bool {
         self.file.check_config
     }
@@ -59,7 +60,7 @@ impl<T: Args + DeserializeOwned> Overrides<T> {
             Some(path) => read(path)?,
             None => toml::from_str("").expect("every option has a default"),
         };
-        // Changes only what a flag or variable sets.
+        // Only options that a flag or an environment variable sets replace the values from the file.
         options.update_from_arg_matches_mut(&mut self.matches).expect("the matches are those of `T`");
         Ok(options)
     }
@@ -67,10 +68,11 @@ impl<T: Args + DeserializeOwned> Overrides<T> {
 
 impl<T: Args> Args for Overrides<T> {
     fn augment_args(command: Command) -> Command {
-        // For an update, no option is required.
+        // clap's `augment_args_for_update` makes all flags optional. That is needed because their values may come from
+        // the configuration file.
         let command = T::augment_args_for_update(ConfigurationFile::augment_args(command));
         command.mut_args(|argument| {
-            // Options below a heading are rarely used.
+            // Options under a separate help heading are rarely used, so they appear in `--help` but not in `-h`.
             let is_rare = argument.is_hide_short_help_set() || argument.get_help_heading().is_some();
             let variable = variable(&argument);
             argument.env(variable).hide_short_help(is_rare)
@@ -94,15 +96,17 @@ impl<T> FromArgMatches for Overrides<T> {
     }
 }
 
-/// The environment variable of an option: `ROADSTEAD_` and the option's key. Lists of tables have none.
+/// The environment variable of an option: `ROADSTEAD_` and the option's key in upper case. `--check-config` and
+/// `--upstream` have no variable.
 fn variable(argument: &Arg) -> Option<&'static str> {
     let id = argument.get_id().as_str();
     let has_one = !matches!(id, "check_config" | "upstreams");
-    // Leaked because the definition lives as long as the process.
+    // clap needs a `'static` name. Leaking it is harmless, because the flag definitions live as long as the process.
     has_one.then(|| &*format!("ROADSTEAD_{}", id.replace('-', "_").to_uppercase()).leak())
 }
 
-/// Makes empty variables count as unset, and hides the values of all others in the help texts.
+/// Makes clap treat empty environment variables as unset. Also keeps the values of the other variables out of the help
+/// texts.
 pub(crate) fn without_empty_variables(command: Command) -> Command {
     let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
     command
@@ -118,7 +122,7 @@ pub(crate) fn write_options(f: &mut fmt::Formatter<'_>, options: &impl Serialize
     writeln!(f, "# The configuration is valid.\n")?;
     match toml::to_string(options) {
         Ok(text) => writeln!(f, "{text}"),
-        // A path that is not UTF-8, or a number above 2^63.
+        // TOML cannot represent a path that is not UTF-8, or a number above 2^63.
         Err(error) => writeln!(f, "# It cannot be shown as TOML: {error}"),
     }
 }
@@ -127,13 +131,12 @@ pub(crate) fn write_options(f: &mut fmt::Formatter<'_>, options: &impl Serialize
 pub(crate) enum FileError {
     #[error("cannot read the configuration file {}", path.display())]
     Read { path: PathBuf, source: std::io::Error },
-    /// The content is invalid.
     #[error("configuration file {}, line {line}: {message}", path.display())]
     Content {
         path: PathBuf,
-        /// Line number, from 1.
+        /// The number of the line with the error, starting at 1.
         line: usize,
-        /// Never contains the line itself, which may contain a password.
+        /// The parser's message. It never quotes the line of the file, which may contain a password.
         message: String,
     },
 }
@@ -143,7 +146,7 @@ fn read<T: DeserializeOwned>(path: &Path) -> Result<T, FileError> {
     parse(&text).map_err(|(line, message)| FileError::Content { path: path.to_owned(), line, message })
 }
 
-/// Parses the file. An error has the line number and a message.
+/// Parses the text of a TOML configuration file. An error consists of the line number and the parser's message.
 fn parse<T: DeserializeOwned>(text: &str) -> Result<T, (usize, String)> {
     toml::from_str(text).map_err(|error| {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
@@ -151,7 +154,7 @@ fn parse<T: DeserializeOwned>(text: &str) -> Result<T, (usize, String)> {
     })
 }
 
-/// Options as from a command line, without a command, over a configuration file with this text.
+/// Test helper: writes `text` to a configuration file, and merges it with the flags in `arguments`.
 #[cfg(test)]
 pub(crate) fn merged<T: Args + DeserializeOwned>(arguments: &[&str], text: &str) -> Result<T, FileError> {
     let directory = tempfile::tempdir().unwrap();

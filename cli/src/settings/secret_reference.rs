@@ -1,4 +1,5 @@
-//! Secrets that the configuration refers to: `KEY_file` names a file, `KEY_env` an environment variable.
+//! Reads secrets that the configuration refers to instead of containing them. For a secret such as `client_secret`, the
+//! key `client_secret_file` names a file, and `client_secret_env` an environment variable.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -8,12 +9,12 @@ use roadstead_proto::configuration::secret::Secret;
 /// Reads an environment variable.
 pub(crate) type Variable<'a> = &'a dyn Fn(&str) -> Option<OsString>;
 
-/// The keys for one secret.
+/// The configuration keys that say where one secret is read from.
 pub(crate) struct SecretReference<'a> {
-    /// The table, for messages: `[storage.s3]`.
+    /// The name of the TOML table that has these keys, such as `[storage.s3]`, for error messages.
     pub(crate) table: &'a str,
     pub(crate) key: &'static str,
-    /// Whether the secret itself is in the configuration.
+    /// Whether the secret is written directly in the configuration file, which is an error.
     pub(crate) is_in_configuration: bool,
     pub(crate) file: Option<&'a Path>,
     pub(crate) env: Option<&'a str>,
@@ -37,16 +38,17 @@ pub(crate) enum SecretError {
 }
 
 impl SecretReference<'_> {
-    /// The secret, which has one line; `None` if none is configured.
+    /// Reads the secret, which must be a single non-empty line. `None` if neither a file nor a variable is configured.
     pub(crate) fn read(&self, variable: Variable<'_>) -> Result<Option<Secret>, SecretError> {
         let Some(bytes) = self.content(variable)? else { return Ok(None) };
-        // Editors and `echo` end a file with a line break.
+        // Trailing line breaks are removed, because editors and `echo` append one.
         let secret = String::from_utf8(bytes).ok().map(|text| Secret::new(text.trim_end_matches(['\n', '\r'])));
         let is_line = |secret: &Secret| !secret.expose().is_empty() && !secret.expose().contains(char::is_control);
         secret.filter(is_line).map(Some).ok_or(SecretError::NotOneLine { table: self.table.to_owned(), key: self.key })
     }
 
-    /// The content of the file or variable.
+    /// Returns the raw bytes of the file or environment variable that holds the secret. `None` if neither is
+    /// configured.
     pub(crate) fn content(&self, variable: Variable<'_>) -> Result<Option<Vec<u8>>, SecretError> {
         let table = self.table.to_owned();
         let key = self.key;

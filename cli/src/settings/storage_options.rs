@@ -8,9 +8,10 @@ use roadstead_cli_common::text_forms::{DurationText, Network, SizeText};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-// Comments of these structs are not doc comments: clap would print them instead of the description of the command.
+// The option structs in this file have plain comments, because clap would print a doc comment instead of the
+// description of the command.
 
-// `[storage]`.
+// The `[storage]` table of the configuration file: where blobs are stored.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, clap::Args)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct StorageOptions {
@@ -31,7 +32,7 @@ pub(crate) struct StorageOptions {
     pub(crate) regions: BTreeMap<String, RegionBucket>,
 }
 
-/// `[storage.regions.NAME]`.
+/// A `[storage.regions.NAME]` table of the configuration file: the bucket in which the region `NAME` stores its blobs.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RegionBucket {
@@ -43,12 +44,12 @@ pub(crate) struct RegionBucket {
     pub(crate) azure: AzureOptions,
 }
 
-/// Whether a table is missing.
+/// Whether a table has only its default values, which means that it is not configured.
 pub(crate) fn is_default<T: Default + PartialEq>(table: &T) -> bool {
     *table == T::default()
 }
 
-// `[storage.s3]`.
+// The `[storage.s3]` table of the configuration file: an S3 bucket for blobs.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, clap::Args)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct S3Options {
@@ -82,13 +83,14 @@ pub(crate) struct S3Options {
     /// Environment variable with the secret access key
     #[arg(id = "storage-s3-secret-access-key-env", long, value_name = "VARIABLE")]
     pub(crate) secret_access_key_env: Option<String>,
-    /// Parsed only to be rejected with a better message than "unknown field".
+    /// A secret that is written directly in the file. It is parsed only to reject it with a better message than
+    /// "unknown field".
     #[arg(skip)]
     #[serde(skip_serializing)]
     pub(crate) secret_access_key: Option<IgnoredAny>,
 }
 
-// `[storage.gcs]`.
+// The `[storage.gcs]` table of the configuration file: a Google Cloud Storage bucket for blobs.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, clap::Args)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct GcsOptions {
@@ -112,7 +114,7 @@ pub(crate) struct GcsOptions {
     pub(crate) credentials_file: Option<PathBuf>,
 }
 
-// `[storage.azure]`.
+// The `[storage.azure]` table of the configuration file: an Azure Blob Storage container for blobs.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, clap::Args)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct AzureOptions {
@@ -140,13 +142,15 @@ pub(crate) struct AzureOptions {
     /// Environment variable with the key of the account
     #[arg(id = "storage-azure-account-key-env", long, value_name = "VARIABLE")]
     pub(crate) account_key_env: Option<String>,
-    /// Parsed only to be rejected with a better message than "unknown field".
+    /// A secret that is written directly in the file. It is parsed only to reject it with a better message than
+    /// "unknown field".
     #[arg(skip)]
     #[serde(skip_serializing)]
     pub(crate) account_key: Option<IgnoredAny>,
 }
 
-// `[storage.redirect]`.
+// The `[storage.redirect]` table of the configuration file: when clients are redirected to download blobs directly from
+// the bucket.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, clap::Args)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RedirectOptions {
@@ -172,10 +176,12 @@ impl Default for RedirectOptions {
         Self {
             mode: RedirectMode::Never,
             networks: Vec::new(),
-            // For smaller blobs, the extra request costs more than the bytes.
+            // Below this size, the extra round trip of a redirect to the bucket costs more than serving the blob
+            // directly.
             min_size: SizeText(16 * 1024 * 1024),
-            // The client has to follow the redirect in this time; a transfer that has begun continues.
-            expiry: DurationText(Duration::from_secs(5 * 60)),
+            // The validity of the signed URL. The client only has to start its download within this time, not finish
+            // it.
+            expiry: DurationText(Duration::from_mins(5)),
             endpoint: None,
         }
     }

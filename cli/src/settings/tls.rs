@@ -1,4 +1,5 @@
-//! Certificate files: those for the cluster, and those of the listeners for clients.
+//! Reads and validates the TLS files: those for mutual TLS between the processes of a cluster, and those that the HTTP
+//! listeners present to clients.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,8 +15,8 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use serde::{Deserialize, Serialize};
 
-// Certificates between nodes, gateways and administrators. Either all three files are named or none. `[cluster_tls]` in the
-// configuration file.
+// Certificates between nodes, gateways and administrators. Either all three files are named or none. `[cluster_tls]` in
+// the configuration file.
 // Not a doc comment: clap would print it instead of the description of the command that flattens this struct.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
 #[serde(default, deny_unknown_fields)]
@@ -35,12 +36,12 @@ pub(crate) struct ClusterTlsOptions {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TlsError {
-    /// Only some of the three files are named.
+    /// Only one or two of the CA, the certificate and the key for TLS within the cluster are configured.
     #[error(
         "{missing} is missing; TLS in a cluster needs three files: --cluster-ca, --cluster-certificate and --cluster-key"
     )]
     Incomplete { missing: &'static str },
-    /// Only one of the two files of a listener is named.
+    /// Only one of `--tls-certificate` and `--tls-key` is set.
     #[error("{0} is missing; TLS for clients needs both --tls-certificate and --tls-key")]
     IncompleteServer(&'static str),
     #[error("cannot read {flag} from {}", path.display())]
@@ -48,19 +49,20 @@ pub(crate) enum TlsError {
     /// The file does not contain a certificate.
     #[error("{flag}, {}, has no readable PEM certificate", path.display())]
     NoCertificate { flag: &'static str, path: PathBuf },
-    /// The certificate is not valid for the required role.
+    /// The certificate is not valid for the role of this process: node, gateway or admin.
     #[error(
         "the certificate {} does not prove the role {role}: {reason}; create one with: roadstead tls issue --role {role}",
         path.display()
     )]
     Unfit { path: PathBuf, role: ProcessRole, reason: String },
-    /// For example, the key does not belong to the certificate.
+    /// The TLS library rejects the certificate or the key, for example because they do not belong together.
     #[error("the certificate cannot be used with its key")]
     Certificate(#[from] CertificateError),
 }
 
 impl ClusterTlsOptions {
-    /// Reads and validates the three files; `None` if none is named.
+    /// Reads and validates the CA, the certificate and the key for TLS within the cluster. `None` if none of them is
+    /// configured.
     pub(crate) fn read(&self, role: ProcessRole) -> Result<Option<IdentityPem>, TlsError> {
         if *self == Self::default() {
             return Ok(None);
@@ -83,7 +85,8 @@ impl ClusterTlsOptions {
         Ok(Some(pem))
     }
 
-    /// The certificates of this process for the cluster; `None` if no file is named.
+    /// Loads the identity with which this process authenticates to other processes of the cluster by mutual TLS. `None`
+    /// if no TLS file is configured.
     pub(crate) fn identity(&self, role: ProcessRole) -> Result<Option<Identity>, TlsError> {
         Ok(self.read(role)?.as_ref().map(Identity::new).transpose()?)
     }
@@ -99,7 +102,7 @@ pub(crate) struct ServerTlsFiles {
 pub(crate) type ServerPem = (String, Secret);
 
 impl ServerTlsFiles {
-    /// Reads both files; `None` if none is named.
+    /// Reads the files of `--tls-certificate` and `--tls-key`. `None` if neither is set.
     pub(crate) fn read(&self) -> Result<Option<ServerPem>, TlsError> {
         let (certificate, key) = match (&self.certificate, &self.key) {
             (None, None) => return Ok(None),
@@ -112,7 +115,7 @@ impl ServerTlsFiles {
         Ok(Some((pem, Secret::new(read("--tls-key", key)?))))
     }
 
-    /// The certificate for clients; `None` if no file is named.
+    /// Loads the certificate that the HTTP listeners present to clients. `None` if TLS is not configured.
     pub(crate) fn certificate(&self) -> Result<Option<ServerCertificate>, TlsError> {
         Ok(self.read()?.map(|(certificate, key)| ServerCertificate::new(&certificate, &key)).transpose()?)
     }
@@ -130,7 +133,8 @@ fn check_certificates(flag: &'static str, path: &Path, pem: &str) -> Result<(), 
     }
 }
 
-/// Checks that a certificate (followed by its intermediates) is valid today for `role` and signed by `authority`.
+/// Checks that `certificate` is currently valid, is signed by `authority`, and was issued for `role` (node, gateway or
+/// admin). Intermediate certificates may follow it in the PEM text.
 pub(crate) fn verify(authority: &str, certificate: &str, role: ProcessRole) -> Result<(), String> {
     let mut roots = RootCertStore::empty();
     for root in CertificateDer::pem_slice_iter(authority.as_bytes()) {

@@ -1,4 +1,5 @@
-//! `[[upstream_connection]]`: connection settings for single hosts, with all files read and validated.
+//! Reads and validates the `[[upstream_connection]]` tables of the configuration file. Each sets the certificates or
+//! the HTTP version for connections to one upstream host.
 
 use std::path::{Path, PathBuf};
 
@@ -9,14 +10,14 @@ use roadstead_upstream::transport::connection_settings::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The group that the first start creates.
+/// The ID of the group `default`, which a new server creates on its first start.
 const FIRST_GROUP: u64 = 1;
 
-/// One `[[upstream_connection]]`.
+/// One `[[upstream_connection]]` table of the configuration file: the TLS and HTTP settings for one upstream host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ConnectionTable {
-    /// `host` or `host:port`.
+    /// The upstream host that these settings apply to, as `host` or `host:port`.
     host: String,
     /// File with the certificate authorities to trust for this host.
     ca: Option<PathBuf>,
@@ -24,15 +25,16 @@ pub(crate) struct ConnectionTable {
     client_certificate: Option<PathBuf>,
     /// File with the private key of the client certificate.
     client_key: Option<PathBuf>,
-    /// Numbers of the groups whose upstreams may use the client certificate.
+    /// The IDs of the groups (tenants) whose upstreams may use the client certificate.
     client_certificate_groups: Option<Vec<u64>>,
     http: Option<Http>,
 }
 
-/// See [`HttpVersion`].
+/// The HTTP version to use with an upstream host, as it is written in the configuration file. Converted to
+/// [`HttpVersion`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum Http {
-    /// HTTP/1.1 for blobs, the version that the server prefers for everything else.
+    /// Blobs are downloaded with HTTP/1.1. Other requests use the HTTP version that the upstream prefers.
     #[serde(rename = "auto")]
     Auto,
     #[serde(rename = "1.1")]
@@ -43,10 +45,9 @@ enum Http {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConnectionError {
-    /// The host is invalid.
     #[error("host of [[upstream_connection]] number {number}: {source}")]
     Host {
-        /// Position in the file, from 1.
+        /// The position of the table among the `[[upstream_connection]]` tables of the file, starting at 1.
         number: usize,
         source: ConnectionHostError,
     },
@@ -63,7 +64,7 @@ pub(crate) enum ConnectionError {
         "[[upstream_connection]] `{host}` has {present} but no {missing}; set both, even if they name the same file"
     )]
     Half {
-        /// Host of the table.
+        /// The `host` of the `[[upstream_connection]]` table that has the error.
         host: ConnectionHost,
         present: &'static str,
         missing: &'static str,

@@ -1,4 +1,4 @@
-//! Validates the upstreams of the first start, and reads their passwords.
+//! Validates the upstreams that the first start of a server creates, and reads their passwords.
 
 use std::time::Duration;
 
@@ -13,15 +13,16 @@ use roadstead_proto::limits;
 
 use super::secret_reference::{SecretError, SecretReference, Variable};
 
-/// The upstreams if none is configured, in lookup order.
+/// The upstreams that a new server gets if none is configured, in the order in which a pull tries them.
 pub(crate) fn defaults() -> Vec<UpstreamTable> {
     KNOWN_REGISTRIES.iter().filter(|known| !known.is_cloud() && !known.hardened).map(UpstreamTable::from).collect()
 }
 
-/// An upstream of the first start.
+/// An upstream from the settings, which is created only on the first start of a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct InitialUpstream {
-    /// Without credentials: the secret key that encrypts them is not known yet.
+    /// The upstream's settings without its credentials. The settings hold credentials only in encrypted form, and the
+    /// encryption key has not been read yet.
     pub(crate) settings: UpstreamSettings,
     pub(crate) credentials: Option<UpstreamPassword>,
 }
@@ -34,7 +35,8 @@ pub(crate) struct UpstreamPassword {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UpstreamError {
-    /// Omits the text, because a URL may contain a password.
+    /// The upstream at this position has no valid name. The message does not quote the upstream, because its URL may
+    /// contain a password.
     #[error(
         "upstream number {0} has no valid name; write --upstream as NAME=URL, such as quay=https://quay.io, with a name of 1 to {max} \
          characters without line breaks",
@@ -49,7 +51,7 @@ pub(crate) enum UpstreamError {
     Setting(#[from] InvalidSetting),
     #[error("upstream `{name}`: {reason}")]
     Field { name: String, reason: FieldError },
-    /// The first start creates a single group.
+    /// The upstream names another group than `default`, the only group that the first start creates.
     #[error("upstream `{0}` has another `group` than `default`, which is the only one that the first start creates")]
     Group(String),
 
@@ -78,7 +80,7 @@ pub(crate) enum UpstreamError {
     InvalidPassword(#[from] InvalidPassword),
 }
 
-/// Validates the upstreams. `validity` is for those without one of their own.
+/// Validates the upstreams. `validity` is the tag TTL for upstreams that set none themselves.
 pub(crate) fn resolve(
     tables: &[UpstreamTable],
     validity: Duration,
@@ -119,7 +121,7 @@ fn resolve_one(
     let mut spec = table.settings()?;
     spec.common.connection.username.clone_from(&table.username);
     let mut settings = UpstreamSettings { validity, ..UpstreamSettings::new(&*name, url) };
-    // The operator who starts the server has the rights of an admin.
+    // The settings are validated with the admin role, because they come from the operator who starts the server.
     spec.apply(&mut settings, Role::Admin)
         .and_then(|()| check_auth(None, &settings, Role::Admin))
         .map_err(|reason| UpstreamError::Field { name, reason })?;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use roadstead_api::secret_parts::has_secret;
+use roadstead_api::embedded_secrets::has_secret;
 use roadstead_base::config::OidcClient;
 use roadstead_base::http_exchange::ForbiddenAddress;
 use roadstead_base::http_server::ServerCertificate;
@@ -31,7 +31,8 @@ use super::token_strength::{RANDOM_TOKEN, is_random_token};
 use super::upstream_connections::{self, ConnectionError};
 use super::upstreams::{self, InitialUpstream, UpstreamError};
 
-/// More prefetches never run.
+/// Upper limit of the `prefetch` setting: the number of blobs that are downloaded at once before a client asks for
+/// them. A higher value would have no effect, because no prefetch starts while this many downloads run.
 const PREFETCH_MAX: usize = limits::PREFETCH_BUSY;
 
 pub(crate) const ADMIN_TOKEN_VARIABLE: &str = "ROADSTEAD_ADMIN_TOKEN";
@@ -40,14 +41,15 @@ pub(crate) const SECRET_KEY_VARIABLE: &str = "ROADSTEAD_SECRET_KEY";
 /// Validated settings of a process that serves pulls.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
-    /// All options, with the defaults of the role.
+    /// All options, with the defaults of `serve` or `gateway` filled in.
     pub(crate) options: PullOptions,
     pub(crate) data_dir: PathBuf,
     /// How long new connections are accepted after the stop signal.
     pub(crate) drain_delay: Duration,
-    /// The upstreams of the first start, in lookup order.
+    /// The upstreams that the first start creates, in the order in which a pull tries them.
     pub(crate) upstreams: Vec<InitialUpstream>,
-    /// Whether the upstreams are configured. The default ones are not compared with the stored ones on later starts.
+    /// True if the operator configured `upstreams`, false if they are the built-in defaults. Only if it is true does
+    /// the server warn at start-up when they differ from the stored upstreams.
     pub(crate) has_configured_upstreams: bool,
     /// URL at which clients reach this server.
     pub(crate) public_url: Option<WebUrl>,
@@ -56,11 +58,11 @@ pub(crate) struct Settings {
     pub(crate) proxies: Proxies,
     pub(crate) storage: StorageSettings,
     pub(crate) oidc_client: Option<OidcClient>,
-    /// Set if the environment contains an admin token.
+    /// The admin token from the environment, if one is set there.
     pub(crate) admin_token: Option<Secret>,
-    /// In hexadecimal. Set if the environment contains a secret key.
+    /// The secret key in hexadecimal, if the environment contains one.
     pub(crate) secret_key: Option<Secret>,
-    /// The certificate of the listeners.
+    /// The TLS certificate of the HTTP listeners. `None` if they use plain HTTP.
     pub(crate) certificate: Option<ServerCertificate>,
     /// The token that `/metrics` requires.
     pub(crate) metrics_token: Option<Secret>,
@@ -86,7 +88,7 @@ pub(crate) enum SettingsError {
     UpstreamCa { path: PathBuf, source: std::io::Error },
     #[error("the certificates of --upstream-ca, {}: {source}", path.display())]
     UpstreamCaContent { path: PathBuf, source: PemError },
-    /// The address of an upstream is not allowed.
+    /// A configured upstream has an address in a network that the server is not allowed to connect to.
     #[error("upstream `{name}` cannot be used: {source}")]
     UpstreamNetwork { name: String, source: ForbiddenAddress },
     #[error("prefetch is {0}; at most {max} blobs are prefetched at a time, and 0 disables it", max = PREFETCH_MAX)]
@@ -119,7 +121,7 @@ pub(crate) enum MetricsTokenError {
     NoToken(PathBuf),
 }
 
-/// Defaults that differ between roles.
+/// Defaults that differ between `roadstead serve` and `roadstead gateway`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RoleDefaults {
     pub(crate) data_dir: &'static str,
@@ -184,7 +186,7 @@ pub(crate) fn resolve(
 }
 
 impl Settings {
-    /// The secrets that no upstream may receive.
+    /// The server's own secrets, which must never be sent to an upstream as its password.
     pub(crate) fn own_secrets(&self) -> Vec<&Secret> {
         let tokens = [&self.admin_token, &self.secret_key, &self.metrics_token];
         let buckets = self.storage.bucket.iter().chain(self.storage.regions.values());
@@ -242,7 +244,8 @@ fn secret_key(text: OsString) -> Result<Secret, SettingsError> {
 }
 
 impl Settings {
-    /// The registry for image names without a prefix.
+    /// The virtual registry that serves pulls whose path has no registry prefix, such as those of Docker to its mirror.
+    /// `None` if the setting is 0.
     pub(crate) fn mirror_registry(&self) -> Option<RegistryId> {
         Some(self.options.mirror_registry).filter(|number| *number > 0).map(RegistryId)
     }

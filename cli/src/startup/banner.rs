@@ -1,67 +1,78 @@
-//! The output of a start: pull address, upstreams, web interface, admin token, and a first command to try.
+//! The banner that a server prints when it has started: pull address, upstreams, web interface, admin token, and a
+//! first command to try.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
+use roadstead_api::endpoints::ui::SIGN_IN_LINK_LIFETIME;
+use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::identity_provider::WebUrl;
 use roadstead_proto::configuration::registry::Registry;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::text::shell_word;
-use roadstead_ui::SignInLink;
 
-use crate::directory::AdminTokenSource;
-use crate::settings::ADMIN_TOKEN_VARIABLE;
+use super::first_start::first_registry;
+use crate::directory::{AdminTokenSource, Directory};
+use crate::settings::anonymous_pull::anonymous_pull_at;
+use crate::settings::{ADMIN_TOKEN_VARIABLE, Settings};
 
 #[derive(Debug)]
 pub(crate) struct Banner {
     /// Listen address for clients.
     pub(crate) listen: SocketAddr,
-    /// The URL of clients, if it differs from the listen address.
+    /// The URL at which clients reach the server, if it differs from the listen address.
     pub(crate) public_url: Option<WebUrl>,
     /// Listen address for metrics and health probes.
     pub(crate) admin: SocketAddr,
     /// Whether both listeners use TLS.
     pub(crate) has_tls: bool,
     pub(crate) data_dir: PathBuf,
-    /// The prefix of the registry to pull through; `None` if the last one was deleted.
+    /// The path prefix of the virtual registry that the banner's example uses. `None` if all registries were deleted.
     pub(crate) registry: Option<String>,
-    /// Names and URLs of its upstreams, in lookup order.
+    /// The names and URLs of the registry's upstreams, in the order in which a pull tries them.
     pub(crate) upstreams: Vec<(String, String)>,
-    /// Whether one of them is Docker Hub, which has the image of the example command.
+    /// Whether one of the upstreams is Docker Hub. Only then does the banner suggest pulling `library/alpine`.
     pub(crate) has_docker_hub: bool,
     pub(crate) anonymous_pull: bool,
-    /// The admin token that this process has stored, and its source.
+    /// The admin token that this process has stored in the metadata, and whether it came from a file or the
+    /// environment.
     pub(crate) token: Option<(Secret, AdminTokenSource)>,
-    /// The path and query of the link that signs the operator in once.
+    /// The path and query of a single-use link that signs the operator in to the web interface.
     pub(crate) sign_in_link: Option<Secret>,
-    /// Additional lines: label and value.
+    /// Further lines for the banner, each as a label and a value.
     pub(crate) details: Vec<(&'static str, String)>,
     /// Messages for the operator.
     pub(crate) warnings: Vec<String>,
 }
 
 impl Banner {
-    /// Fills in a registry and its upstreams. The other fields are placeholders.
-    pub(crate) fn of(registry: Option<(&Registry, Vec<&Upstream>)>) -> Self {
-        let (registry, upstreams) = registry.unzip();
+    /// Describes the server and its first registry. The caller adds the admin token, details and warnings.
+    pub(crate) fn new(
+        settings: &Settings,
+        configuration: &Configuration,
+        directory: &Directory,
+        listen: SocketAddr,
+        admin: SocketAddr,
+    ) -> Self {
+        let (registry, upstreams) = first_registry(configuration).unzip();
         let upstreams = upstreams.unwrap_or_default();
-        let nowhere = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), 0);
         let named = |Upstream { settings, .. }: &&Upstream| {
             let remark = if settings.host_only { "  (for names with this host)" } else { "" };
             (settings.name.clone(), format!("{}{remark}", settings.url))
         };
         Self {
-            listen: nowhere,
-            public_url: None,
-            admin: nowhere,
-            has_tls: false,
-            data_dir: PathBuf::new(),
+            listen,
+            public_url: settings.public_url.clone(),
+            admin,
+            has_tls: settings.certificate.is_some(),
+            data_dir: directory.path().to_owned(),
             registry: registry.map(Registry::pull_prefix),
             upstreams: upstreams.iter().map(named).collect(),
             has_docker_hub: upstreams.iter().any(|upstream| upstream.settings.is_docker_hub()),
-            anonymous_pull: registry.is_some_and(|registry| registry.anonymous_pull),
+            anonymous_pull: anonymous_pull_at(settings, listen).is_possible()
+                || registry.is_some_and(|registry| registry.anonymous_pull),
             token: None,
             sign_in_link: None,
             details: Vec::new(),
@@ -81,18 +92,20 @@ impl Banner {
         }
     }
 
-    /// The host in image names, with its port.
+    /// The server's host and port, as clients write them at the start of an image name.
     fn host(&self) -> String {
         self.url().split('/').nth(2).unwrap_or_default().to_owned()
     }
 
-    /// Prefix of image names.
+    /// The text to put before an image name to pull it through this server, such as `localhost:8080/all/`. `None` if
+    /// there is no registry.
     fn prefix(&self) -> Option<String> {
         Some(format!("{}/{}/", self.host(), self.registry.as_ref()?))
     }
 }
 
-/// An address that a client on this machine can connect to, in place of an unspecified one.
+/// Replaces an unspecified IP address (`0.0.0.0` or `::`) by the loopback address, so that a client on this machine can
+/// connect to it.
 pub(crate) fn reachable(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
@@ -132,7 +145,7 @@ impl fmt::Display for Banner {
             writeln!(f, "\nWarning: {warning}.")?;
         }
         if let Some(link) = &self.sign_in_link {
-            let minutes = SignInLink::LIFETIME.as_secs() / 60;
+            let minutes = SIGN_IN_LINK_LIFETIME.as_secs() / 60;
             writeln!(f, "\nOpen the web interface as admin. This link works once, for {minutes} minutes:\n")?;
             writeln!(f, "  {}{}", self.url(), link.expose())?;
         } else {
@@ -142,7 +155,7 @@ impl fmt::Display for Banner {
             let host = shell_word(self.host());
             writeln!(f, "\nPulls need a token. Sign in first:\n")?;
             match self.token.as_ref().map(|(_, origin)| origin) {
-                Some(AdminTokenSource::Made(path) | AdminTokenSource::File(path)) => {
+                Some(AdminTokenSource::File(path)) => {
                     let file = shell_word(path.display());
                     writeln!(f, "  docker login --username admin --password-stdin {host} < {file}")?;
                 }
@@ -155,10 +168,10 @@ impl fmt::Display for Banner {
         }
         writeln!(f, "\nThe first command to try:\n")?;
         let Some(prefix) = self.prefix() else {
-            // The last registry was deleted. The next one is created like any other.
+            // All registries were deleted, so the banner suggests creating one instead of pulling.
             return writeln!(f, "  roadstead registry create NAME --url {}\n", shell_word(self.url()));
         };
-        // For other upstreams, no image is known to exist.
+        // Without Docker Hub, no image is known to exist, so the example has a placeholder.
         let image = if self.has_docker_hub { "library/alpine:3.20" } else { "REPOSITORY:TAG" };
         writeln!(f, "  docker pull {}\n", shell_word(prefix + image))
     }
@@ -170,7 +183,7 @@ impl fmt::Display for AdminTokenLine<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some((_, origin)) = self.0 else { return write!(f, "none is set here; the stored one counts") };
         match origin {
-            AdminTokenSource::Made(path) | AdminTokenSource::File(path) => write!(f, "in {}", path.display()),
+            AdminTokenSource::File(path) => write!(f, "in {}", path.display()),
             AdminTokenSource::Environment { unused: None } => write!(f, "from {ADMIN_TOKEN_VARIABLE}"),
             AdminTokenSource::Environment { unused: Some(path) } => {
                 write!(f, "from {ADMIN_TOKEN_VARIABLE}; {} is not used", path.display())
@@ -201,7 +214,7 @@ mod tests {
             ],
             has_docker_hub: true,
             anonymous_pull: true,
-            token: token(AdminTokenSource::Made("/data/admin-token".into())),
+            token: token(AdminTokenSource::File("/data/admin-token".into())),
             sign_in_link: None,
             details: Vec::new(),
             warnings: Vec::new(),
@@ -239,7 +252,6 @@ The first command to try:
         let origin = |origin| Banner { token: token(origin), ..banner() }.to_string();
         let path = PathBuf::from("/data/admin-token");
         for (shown, part) in [
-            (origin(AdminTokenSource::Made(path.clone())), "Admin token  in /data/admin-token\n"),
             (origin(AdminTokenSource::File(path.clone())), "Admin token  in /data/admin-token\n"),
             (origin(AdminTokenSource::Environment { unused: None }), "Admin token  from ROADSTEAD_ADMIN_TOKEN\n"),
             (

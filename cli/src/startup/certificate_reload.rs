@@ -1,40 +1,34 @@
 //! Reads certificate files again when they change, and reports how long the certificates are valid.
 
 use std::error::Error;
-use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_base::http_server::ServerCertificate;
-use roadstead_base::telemetry::expiry::{Expiries, Expiring};
+use roadstead_base::telemetry::expiry_warnings::{Expiries, Expiring};
 use roadstead_cli_common::exit::sentence;
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::time::Timestamp;
 use roadstead_rpc::{Identity, IdentityPem, ProcessRole};
 use roadstead_storage::cloud::ca_file::CaFile;
 use roadstead_upstream::transport::connection_settings::{self, ClientIdentity, OriginConnection, Transport};
-use roadstead_upstream::{ReplaceableExchange, ReqwestExchange};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use super::http_clients::HttpClients;
 use crate::settings::tls::{ClusterTlsOptions, ServerPem, ServerTlsFiles};
 use crate::settings::{PullOptions, Settings, read_transport};
 
-const CHECK_EVERY: Duration = Duration::from_secs(2);
+const RELOAD_EVERY: Duration = Duration::from_secs(2);
 
 /// Certificate files that are read and replaced together.
 enum CertificateFiles {
-    /// For connections to nodes and other gateways.
+    /// The certificate, key and CA for mutual TLS with the other processes of the cluster.
     Cluster { files: ClusterTlsOptions, role: ProcessRole, identity: Identity, pem: Option<IdentityPem> },
-    /// For clients.
+    /// The certificate that the HTTP listeners present to clients.
     Server { files: ServerTlsFiles, certificate: ServerCertificate, pem: Option<ServerPem> },
-    /// For connections to upstreams and to identity providers.
-    Upstreams {
-        options: Box<PullOptions>,
-        transport: Transport,
-        upstreams: Arc<ReplaceableExchange>,
-        identities: Arc<ReplaceableExchange>,
-    },
-    /// For connections to a bucket.
+    /// The CAs and client certificates for connections to upstream registries and to identity providers.
+    Upstreams { options: Box<PullOptions>, transport: Transport, clients: HttpClients },
+    /// The CA file for connections to a storage bucket.
     Bucket { name: String, file: CaFile },
 }
 
@@ -48,7 +42,7 @@ impl CertificateFiles {
         }
     }
 
-    /// Each file with the earliest time at which one of its certificates expires.
+    /// Returns each certificate file with the earliest expiry time of the certificates in it.
     fn expiries(&self) -> Vec<(Expiring, Timestamp)> {
         let file = |name: &str, at: Option<Timestamp>| Some((Expiring::File(name.to_owned()), at?));
         let files = match self {
@@ -78,10 +72,12 @@ impl CertificateFiles {
         files.into_iter().flatten().collect()
     }
 
-    /// Reads the files, and uses their content if it has changed. Returns whether it has.
+    /// Reads the certificate files again, and uses them for new connections if their content has changed. Returns
+    /// whether it has changed.
     fn reload(&mut self) -> Result<bool, Box<dyn Error + Send + Sync>> {
         match self {
-            // The first content is used in any case: the files may have changed since the settings were validated.
+            // `pem` is the content at the previous reload, and `None` before the first. The first reload therefore
+            // always installs the files, which may have changed since start-up, but does not report a change.
             Self::Cluster { files, role, identity, pem } => {
                 let Some(read) = files.read(*role)?.filter(|read| Some(read) != pem.as_ref()) else { return Ok(false) };
                 identity.replace(&read)?;
@@ -92,14 +88,12 @@ impl CertificateFiles {
                 certificate.replace(&read.0, &read.1)?;
                 Ok(pem.replace(read).is_some())
             }
-            Self::Upstreams { options, transport, upstreams, identities } => {
+            Self::Upstreams { options, transport, clients } => {
                 let read = read_transport(options)?;
                 if read == *transport {
                     return Ok(false);
                 }
-                let to_any_address = ReqwestExchange::new(&read.clone().to_any_address())?;
-                upstreams.replace(ReqwestExchange::new(&read)?);
-                identities.replace(to_any_address);
+                clients.replace(&read)?;
                 *transport = read;
                 Ok(true)
             }
@@ -108,7 +102,7 @@ impl CertificateFiles {
     }
 }
 
-/// The certificates of a process.
+/// All certificate files of this process that are reloaded when they change.
 #[derive(Default)]
 pub(crate) struct Certificates(Vec<CertificateFiles>);
 
@@ -132,19 +126,14 @@ impl Certificates {
         self
     }
 
-    /// Adds the files of a process that serves pulls: for clients, upstreams, identity providers and buckets.
-    pub(crate) fn with_pulls(
-        mut self,
-        settings: &Settings,
-        upstreams: &Arc<ReplaceableExchange>,
-        identities: &Arc<ReplaceableExchange>,
-    ) -> Self {
+    /// Adds the certificate files that only `serve` and `gateway` use: those for connections with clients, upstreams,
+    /// identity providers and buckets.
+    pub(crate) fn with_pulls(mut self, settings: &Settings, clients: &HttpClients) -> Self {
         let Settings { options, transport, storage, certificate, .. } = settings;
         self.0.push(CertificateFiles::Upstreams {
             options: Box::new(options.clone()),
             transport: transport.clone(),
-            upstreams: Arc::clone(upstreams),
-            identities: Arc::clone(identities),
+            clients: clients.clone(),
         });
         let regions = storage.regions.iter().map(|(region, bucket)| (format!("storage {region} ca"), bucket));
         for (name, bucket) in storage.bucket.iter().map(|bucket| ("storage ca".to_owned(), bucket)).chain(regions) {
@@ -153,7 +142,8 @@ impl Certificates {
         self.with_server(&options.server_tls(), certificate.as_ref())
     }
 
-    /// Follows the files in the background until `stop`.
+    /// Starts background tasks that reload changed certificate files and update their expiry times, until `stop` is
+    /// cancelled.
     pub(crate) fn watch(self, expiries: &Expiries, stop: CancellationToken) {
         for files in self.0 {
             expiries.update(files.name(), &files.expiries(), SystemClock.now());
@@ -164,7 +154,7 @@ impl Certificates {
 
 async fn watch(mut files: CertificateFiles, expiries: Expiries) {
     let mut failures = 0_u32;
-    let mut checks = tokio::time::interval(CHECK_EVERY);
+    let mut checks = tokio::time::interval(RELOAD_EVERY);
     loop {
         checks.tick().await;
         let reloaded = files.reload();
@@ -178,7 +168,8 @@ async fn watch(mut files: CertificateFiles, expiries: Expiries) {
                 let days_left = watched.iter().map(|(_, at)| now.days_until(*at)).min();
                 info!(certificate, days_left, "new connections use the new certificate");
             }
-            // Certificate and key are often replaced one after the other, so the first failure is no error yet.
+            // The warning is logged once, at the second consecutive failure. A single failure is normal, because
+            // certificate and key are often replaced one after the other.
             Err(error) if failures == 2 => warn!(
                 certificate,
                 reason = sentence(&*error),

@@ -1,4 +1,5 @@
-//! The first configuration: created by the first start, and compared with the settings by every later one.
+//! The initial group, registry and upstreams. The first start creates them from the settings, and later starts warn if
+//! the settings differ from what is stored.
 
 use roadstead_base::secrets::encryption::{Keyring, SealError};
 use roadstead_cli_common::text_forms::DurationText;
@@ -14,20 +15,21 @@ use crate::settings::upstreams::InitialUpstream;
 
 const REGISTRY_NAME: &str = "default";
 
-/// Creates the configuration of a new data directory or cluster.
+/// Builds the initial configuration of a new server or cluster from the settings: the default group, one registry and
+/// its upstreams.
 pub(crate) fn bootstrap(settings: &Settings, keyring: &Keyring) -> Result<Bootstrap, SealError> {
     let upstreams = settings.upstreams.iter().map(|upstream| sealed(upstream, keyring)).collect::<Result<_, _>>()?;
     Ok(Bootstrap { group_path: DEFAULT_GROUP.to_owned(), registry_name: REGISTRY_NAME.to_owned(), upstreams })
 }
 
-/// Seals the password of an upstream, so that the metadata never contains it in plain text.
+/// Encrypts the password of an upstream, so that the metadata never contains it in plain text.
 fn sealed(upstream: &InitialUpstream, keyring: &Keyring) -> Result<UpstreamSettings, SealError> {
     let pair = upstream.credentials.as_ref();
     let credentials = pair.map(|pair| keyring.credentials(&pair.username, &pair.password)).transpose()?;
     Ok(UpstreamSettings { credentials, ..upstream.settings.clone() })
 }
 
-/// The first registry and its upstreams, in lookup order.
+/// Returns the registry with the lowest ID, and its upstreams in the order in which a pull tries them.
 pub(crate) fn first_registry(configuration: &Configuration) -> Option<(&Registry, Vec<&Upstream>)> {
     let registry = configuration.registries.iter().min_by_key(|registry| registry.id)?;
     Some((registry, upstreams_of(configuration, registry.id)))
@@ -40,7 +42,8 @@ fn upstreams_of(configuration: &Configuration, registry: RegistryId) -> Vec<&Ups
     links.into_iter().filter_map(|link| find(link.upstream)).collect()
 }
 
-/// Warning if configured upstreams are missing in the stored configuration, or differ there. Others may have been added since.
+/// Returns a warning if a configured upstream is missing from the stored configuration, or differs there. Additional
+/// stored upstreams cause no warning, because they may have been added through the API.
 pub(crate) fn difference(configured: &[InitialUpstream], stored: &[&Upstream], keyring: &Keyring) -> Option<String> {
     let is_stored =
         |upstream: &&InitialUpstream| stored.iter().any(|stored| is_equal(upstream, &stored.settings, keyring));
@@ -66,7 +69,9 @@ pub(crate) fn difference(configured: &[InitialUpstream], stored: &[&Upstream], k
     ))
 }
 
-/// A sentence about an upstream that the warning lists exactly as it is configured.
+/// Returns an extra sentence for the warning that a configured upstream differs from the stored one. The warning prints
+/// only name, URL, TTL and user name. If these are all equal, this sentence says whether the password or other settings
+/// differ.
 fn unlisted_difference(upstream: &InitialUpstream, stored: &[&Upstream], keyring: &Keyring) -> Option<String> {
     let configured = sealed(upstream, keyring).ok()?;
     let alike = stored.iter().find(|stored| described(&stored.settings) == described(&configured))?;
@@ -79,7 +84,8 @@ fn unlisted_difference(upstream: &InitialUpstream, stored: &[&Upstream], keyring
 }
 
 fn is_equal(upstream: &InitialUpstream, stored: &UpstreamSettings, keyring: &Keyring) -> bool {
-    // Credentials that cannot be sealed differ from all stored ones.
+    // To compare the configured password with the stored one, it is encrypted first. If that fails, the upstream counts
+    // as changed.
     let is_same_account = sealed(upstream, keyring).is_ok_and(|sealed| sealed.is_same_account(stored));
     is_same_account
         && upstream.settings

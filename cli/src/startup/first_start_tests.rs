@@ -99,7 +99,7 @@ async fn another_key_or_none_is_refused_where_something_is_sealed() {
     assert!(obtain(Some(&keyring.to_hex())).is_ok());
 
     std::fs::write(&path, "nonsense").unwrap();
-    assert!(obtain(None).unwrap_err().to_string().contains("holds no key"));
+    assert!(obtain(None).unwrap_err().to_string().contains("holds no secret key"));
     std::fs::write(&path, keyring.to_hex().expose()).unwrap();
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).unwrap();
     assert!(obtain(None).unwrap().warning.unwrap().contains("they no longer can"));

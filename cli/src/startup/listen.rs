@@ -10,9 +10,9 @@ use crate::settings::Settings;
 /// The listeners of a process that serves pulls, with their actual addresses.
 pub(crate) struct Listeners {
     pub(crate) pulls: TcpListener,
-    /// The actual address, also if port 0 was configured.
+    /// The address that `pulls` is bound to. If port 0 was configured, it has the port that the system chose.
     pub(crate) pulls_at: SocketAddr,
-    /// For metrics and health probes.
+    /// The listener for metrics and health probes.
     pub(crate) admin: TcpListener,
     pub(crate) admin_at: SocketAddr,
 }

@@ -1,13 +1,15 @@
-//! The steps of start and shutdown that several roles share.
+//! The steps of startup and shutdown that `serve`, `gateway` and `node` share.
 
 pub(crate) mod banner;
+pub(crate) mod blob_stores;
 pub(crate) mod certificate_reload;
-pub(crate) mod configure;
+mod default_blob_memory;
+pub(crate) mod error;
 pub(crate) mod first_start;
 pub(crate) mod gateway_config;
+pub(crate) mod http_clients;
+pub(crate) mod initial_configuration;
 pub(crate) mod listen;
-mod machine_memory;
-pub(crate) mod open_buckets;
 pub(crate) mod probes;
 pub(crate) mod process;
 pub(crate) mod process_metrics;

@@ -1,4 +1,5 @@
-//! Plain-text HTTP responses, probes while no gateway is running, and a listener that two servers can share.
+//! Helpers for health probes: plain-text responses, a handler that answers "not ready" during start-up, and a listener
+//! that this handler later hands over to the real server.
 
 use std::io;
 use std::net::SocketAddr;
@@ -26,7 +27,8 @@ pub(crate) fn alive() -> Response {
     plain(StatusCode::OK, "alive\n")
 }
 
-/// A listener that one server hands over to the next, so that no connection is refused in between.
+/// A TCP listener that the temporary "not ready" server hands over to the real server. It stays bound throughout, so no
+/// connection is refused in between.
 #[derive(Debug, Clone)]
 pub(crate) struct SharedListener(Arc<TcpListener>);
 
@@ -45,7 +47,8 @@ impl Listener for SharedListener {
     }
 }
 
-/// Responses of a process that is not ready yet.
+/// The request handler for start-up. It answers `/livez` with 200, and everything else with 503 and the reason in this
+/// string.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StartingProbes(pub(crate) &'static str);
 

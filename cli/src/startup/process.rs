@@ -1,61 +1,49 @@
-//! Runs a role with its runtime, its log and the export of its traces.
+//! Sets up the tokio runtime, logging and trace export for `serve`, `gateway` and `node`.
 
-use std::io;
 use std::time::Duration;
 
-use roadstead_base::telemetry::trace_export::{TraceExport, TraceExportError};
+use roadstead_base::telemetry::trace_export::TraceExport;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio_util::sync::CancellationToken;
 
+use super::error::ServerError;
 use super::signals;
 use crate::settings::log_format::LogFormat;
 
-/// How long abandoned background work may delay the end of the process.
+/// How long the runtime waits at shutdown for background tasks that are still running, before the process exits anyway.
 const LAST_WORK: Duration = Duration::from_secs(2);
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ProcessError {
-    /// The operating system refused a resource that every process needs.
-    #[error("the process cannot be set up")]
-    System(#[from] io::Error),
-    #[error(transparent)]
-    Traces(#[from] TraceExportError),
-}
 
 /// Raises the soft limit of open files: each connection needs one. The usual default of 1,024 exists for programs that
 /// use `select`.
 fn raise_open_files() {
     let limit = getrlimit(Resource::Nofile);
-    // If this fails, the old limit stays, and connections are closed earlier.
+    // A failure is ignored: the server also works with the current limit, but can keep fewer connections open.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
 }
 
-/// mimalloc asks for transparent huge pages. Each stays resident while a part of it is in use, and blobs that replace each other then
-/// take four times the memory.
+/// Turns off transparent huge pages, which mimalloc requests. A huge page stays resident while any part of it is in
+/// use, so a blob cache whose content keeps changing would take four times the memory.
 fn disable_huge_pages() {
-    // If this fails, the kernel has no huge pages, or the process only uses more memory.
+    // An error is ignored: either the kernel has no huge pages, or the process merely uses more memory.
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
-/// Runs a role until it ends. The first signal cancels its token.
-pub(crate) fn run<F, E>(
+/// Sets up logging and the tokio runtime, and runs the server that the closure `role` starts until it ends. The first
+/// SIGTERM or SIGINT cancels the `CancellationToken` that is passed to `role`.
+pub(crate) fn run<F: Future<Output = Result<(), ServerError>>>(
     name: &'static str,
     log_format: LogFormat,
     role: impl FnOnce(CancellationToken) -> F,
-) -> Result<(), E>
-where
-    F: Future<Output = Result<(), E>>,
-    E: From<ProcessError>,
-{
+) -> Result<(), ServerError> {
     roadstead_base::telemetry::init_tracing(log_format.into());
     raise_open_files();
     disable_huge_pages();
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(ProcessError::from)?;
-    let traces = runtime.block_on(async { TraceExport::start(name) }).map_err(ProcessError::from)?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let traces = runtime.block_on(async { TraceExport::start(name) })?;
     let ended = runtime.block_on(async {
         let shutdown = CancellationToken::new();
-        signals::watch(shutdown.clone()).map_err(ProcessError::from)?;
+        signals::watch(shutdown.clone())?;
         role(shutdown).await
     });
     traces.inspect(|traces| traces.end());

@@ -1,6 +1,7 @@
-//! The metrics of every process: its version, its machine, and the `process_*` metrics of the Prometheus client libraries.
+//! The Prometheus metrics that every Roadstead server exports: its version, facts about its machine, and the standard
+//! `process_*` metrics.
 //!
-//! Values from `/proc` are read for each scrape. Systems without it lack these metrics.
+//! Values from `/proc` are read for each scrape. On systems without `/proc`, those metrics are missing.
 
 use std::fs;
 
@@ -9,12 +10,12 @@ use opentelemetry::metrics::Meter;
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use rustix::process::{Resource, getrlimit};
 
-use super::machine_memory;
+use super::default_blob_memory;
 
 /// `USER_HZ`, the unit of times in `/proc`. It is part of the ABI of Linux.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Exports the metrics of this process, which runs the command `role`.
+/// Registers the metrics of this process. `role` is the command that it runs: `serve`, `gateway` or `node`.
 pub(crate) fn observe(meter: &Meter, role: &'static str) {
     let constant = |name: &'static str, help: &'static str| meter.u64_gauge(name).with_description(help).build();
     constant("roadstead_build_info", "Always 1, with the version and the role of the process")
@@ -26,14 +27,18 @@ pub(crate) fn observe(meter: &Meter, role: &'static str) {
         meter
             .u64_observable_gauge(name)
             .with_description(help)
-            .with_callback(move |gauge| read().into_iter().for_each(|value| gauge.observe(value, &[])))
+            .with_callback(move |gauge| {
+                if let Some(value) = read() {
+                    gauge.observe(value, &[]);
+                }
+            })
             .build();
     };
     gauge("roadstead_machine_processors", "Processors of the machine, or the limit of the container", processors);
     gauge(
         "roadstead_machine_memory_bytes",
         "Memory of the machine, or the limit of the container",
-        machine_memory::total_bytes,
+        default_blob_memory::total_bytes,
     );
     gauge("process_resident_memory_bytes", "Resident memory", || status("VmRSS:").map(|kib| kib * 1024));
     gauge("process_virtual_memory_bytes", "Virtual memory", || status("VmSize:").map(|kib| kib * 1024));
@@ -61,14 +66,16 @@ fn status(key: &str) -> Option<u64> {
 }
 
 fn open_files() -> Option<u64> {
-    // Since Linux 6.2 the size of the directory is their number. That needs no free descriptor, and no time for each open one.
+    // Since Linux 6.2, the size of `/proc/self/fd` is the number of open descriptors. Unlike listing the directory,
+    // reading its size needs no free descriptor and does not visit each entry. Older kernels report 0.
     match fs::metadata("/proc/self/fd").ok()?.len() {
         0 => Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64),
         count => Some(count),
     }
 }
 
-/// The sum of `utime` and `stime`, fields 14 and 15 in proc_pid_stat(5). Field 2 is a name, which may contain any character.
+/// Parses the CPU time from `/proc/self/stat`: the sum of `utime` and `stime`, fields 14 and 15 in proc_pid_stat(5).
+/// Fields are counted from the last `)`, because field 2 is the program's name, which may contain any character.
 fn cpu_seconds(stat: &str) -> Option<f64> {
     let (_, from_third) = stat.rsplit_once(')')?;
     let mut ticks = from_third.split_whitespace().skip(11).map(|field| field.parse::<f64>().ok());

@@ -5,21 +5,21 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use roadstead_base::secrets::encryption::{Keyring, SealError};
-use roadstead_cache::upkeep::backups::{self, BackupError};
+use roadstead_base::secrets::encryption::Keyring;
 use roadstead_cli_common::exit::progress;
-use roadstead_cli_common::private_file;
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_storage::config::{Backend, Cloud};
 use roadstead_storage::error::StorageError;
 use roadstead_storage::object::{Backup, BackupName, ClusterObjects};
 use roadstead_storage::open::{OpenError, open_backups};
+use roadstead_upkeep::backups::{self, BackupError};
 
-use super::open_buckets::checksum_keys;
+use super::blob_stores::checksum_keys;
+use crate::directory::{SecretKeyError, secret_key};
 use crate::settings::SECRET_KEY_VARIABLE;
 
-/// Selects a backup.
+/// Which metadata backup to restore: the newest, or the one with a given name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wanted {
     Newest,
@@ -38,10 +38,8 @@ impl FromStr for Wanted {
 pub(crate) enum RestoreError {
     #[error("a restore needs the secret key of the backup: write it to {}, or set {SECRET_KEY_VARIABLE}", .0.display())]
     NoKey(PathBuf),
-    #[error("cannot read the secret key from {}", path.display())]
-    KeyFile { path: PathBuf, source: io::Error },
-    #[error("the secret key cannot be used")]
-    Key(#[from] SealError),
+    #[error(transparent)]
+    Key(#[from] SecretKeyError),
     #[error(transparent)]
     Open(#[from] OpenError),
     #[error("cannot list the backups in {store}")]
@@ -58,39 +56,36 @@ pub(crate) enum RestoreError {
     Node(#[from] roadstead_node::RestoreError),
 }
 
-/// A store with backups, and their key.
+/// An object store or directory with backups, and the secret key that decrypts them.
 #[derive(Debug)]
 pub(crate) struct Source {
-    /// For messages.
+    /// The name of the bucket or directory, for messages.
     name: String,
     store: ClusterObjects,
     keyring: Keyring,
 }
 
 impl Source {
-    /// The bucket, or else `directory`. The key is that of the environment, or else that of `key_file`. Sends no request.
+    /// Opens the backups in `bucket`, or in `directory` if there is no bucket. The decryption key is `key`, or else the
+    /// content of `key_file`. No request is sent to the bucket yet.
     pub(crate) fn new(
         bucket: Option<Cloud>,
         directory: PathBuf,
         key: Option<&Secret>,
         key_file: PathBuf,
     ) -> Result<Self, RestoreError> {
-        let key = match key {
-            Some(key) => key.clone(),
-            None => match private_file::read(&key_file) {
-                Ok(file) => file.ok_or(RestoreError::NoKey(key_file))?.content,
-                Err(source) => return Err(RestoreError::KeyFile { path: key_file, source }),
-            },
-        };
-        let keyring = Keyring::from_hex(key.expose())?;
+        let key = secret_key::read(&key_file, key)?;
+        let keyring = key.ok_or(RestoreError::NoKey(key_file))?.keyring;
         let name = bucket.as_ref().map_or_else(|| directory.display().to_string(), Cloud::to_string);
         let backend = bucket.map_or(Backend::Local { path: directory }, |bucket| Backend::Cloud(Box::new(bucket)));
         Ok(Self { name, store: open_backups(&backend, &checksum_keys(&keyring))?, keyring })
     }
 
-    /// The newest of these complete backups that the key opens. If there is none, reading the first one shows why.
+    /// Returns the newest backup that the secret key decrypts. `all` must be sorted newest first. If the key decrypts
+    /// none, returns `all[0]`, so that the attempt to restore it reports the error.
     async fn newest<'a>(&self, all: &'a [Backup]) -> &'a Backup {
-        // After those in the past, because the clock of this machine may be behind.
+        // Backups with a time in the future are tried last. They are not excluded, because the clock of this machine
+        // may be behind.
         let now = SystemClock.now();
         let ahead = all.len() - backups::usable(all, now).count();
         for backup in all[ahead..].iter().chain(&all[..ahead]) {
@@ -104,7 +99,8 @@ impl Source {
         &all[0]
     }
 
-    /// Returns the snapshot of a backup, as a file without a name on the disk of `directory`.
+    /// Downloads and decrypts a backup into an unnamed temporary file in `directory`. Returns the file and the name of
+    /// the backup.
     pub(crate) async fn download(&self, wanted: Wanted, directory: &Path) -> Result<(File, BackupName), RestoreError> {
         let mut all = self
             .store

@@ -1,7 +1,7 @@
-//! Creates a certificate authority and certificates signed by it. Touches no files.
+//! Creates a certificate authority and certificates signed by it, without reading or writing files.
 //!
-//! The key defines the authority: its name and key identifier are derived from the key. Certificates can therefore be
-//! signed without the authority's own certificate, and two authorities never have the same name.
+//! The authority's name and key identifier are derived from its private key. The key alone is therefore enough to sign
+//! certificates, and two authorities never have the same name.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -11,19 +11,15 @@ use rcgen::{
 };
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::image::digest::encode_hex;
+use roadstead_proto::limits;
 use roadstead_rpc::ProcessRole;
-
-/// Clocks differ: a new certificate has to be valid on a machine whose clock is behind.
-const CLOCK_SKEW: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AuthorityError {
-    /// The key of the authority is invalid.
     #[error("the private key of the authority is invalid")]
     Key(#[source] rcgen::Error),
     #[error("cannot create the certificate")]
     Create(#[from] rcgen::Error),
-    /// The system provides no randomness.
     #[error("the operating system provides no random numbers: {0}")]
     Random(String),
 }
@@ -31,9 +27,9 @@ pub(crate) enum AuthorityError {
 /// Validity period of a certificate.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Validity {
-    /// Start, since the Unix epoch.
+    /// The start of the validity, as time since the Unix epoch.
     pub(crate) from: Duration,
-    /// Duration from the start.
+    /// How long the certificate is valid, counted from `from`.
     pub(crate) valid: Duration,
 }
 
@@ -45,7 +41,7 @@ impl Validity {
 
 #[derive(Debug, Clone)]
 pub(crate) struct Subject {
-    /// The roles that the certificate proves.
+    /// The roles (node, gateway, admin) in which the holder of the certificate may act in the cluster.
     pub(crate) roles: Vec<ProcessRole>,
     pub(crate) name: String,
     pub(crate) validity: Validity,
@@ -63,12 +59,12 @@ pub(crate) struct Authority {
 }
 
 impl Authority {
-    /// Generates a new key.
+    /// Creates a certificate authority with a newly generated private key.
     pub(crate) fn new() -> Result<Self, AuthorityError> {
         Ok(Self { key: KeyPair::generate()? })
     }
 
-    /// Uses an existing key, in PEM.
+    /// Loads a certificate authority from its private key, in PEM.
     pub(crate) fn from_key(key: &Secret) -> Result<Self, AuthorityError> {
         KeyPair::from_pem(key.expose()).map(|key| Self { key }).map_err(AuthorityError::Key)
     }
@@ -102,7 +98,8 @@ impl Authority {
         let hosts: Vec<String> = subject.roles.iter().map(|role| role.host().to_owned()).collect();
         let mut params = CertificateParams::new(hosts)?;
         params.distinguished_name = distinguished_name(&subject.name);
-        // Every process is both server and client.
+        // The certificate is valid for both ends of a TLS connection, because the processes of a cluster both accept
+        // and open connections.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
@@ -122,7 +119,7 @@ fn distinguished_name(name: &str) -> DistinguishedName {
 
 fn set_validity(params: &mut CertificateParams, Validity { from, valid }: Validity) {
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
-    params.not_before = epoch + from.saturating_sub(CLOCK_SKEW);
+    params.not_before = epoch + from.saturating_sub(limits::WRONG_CLOCK_MARGIN);
     params.not_after = epoch + from + valid;
 }
 

@@ -25,11 +25,7 @@ pub(crate) enum FilesError {
     Issued(PathBuf),
     /// The folder contains no authority.
     #[error("there is no authority in {}: {} is missing; create an authority with `roadstead tls init`, or set --dir", folder.display(), missing.display())]
-    NoAuthority {
-        folder: PathBuf,
-        /// The missing file.
-        missing: PathBuf,
-    },
+    NoAuthority { folder: PathBuf, missing: PathBuf },
     #[error("cannot read or write {}", path.display())]
     Io { path: PathBuf, source: io::Error },
 }
@@ -56,7 +52,7 @@ impl Files {
         self.0.join(format!("{name}.pem"))
     }
 
-    /// Path of its key.
+    /// Path of the private key of an issued certificate.
     pub(crate) fn key(&self, name: &str) -> PathBuf {
         self.0.join(format!("{name}.key"))
     }
@@ -99,7 +95,8 @@ fn ensure_missing(paths: [PathBuf; 2], exists: fn(PathBuf) -> FilesError) -> Res
     }
 }
 
-/// Writes the key first: a certificate without its key would look usable.
+/// Writes a certificate and its key. The key is written first, so that a crash never leaves a certificate that looks
+/// usable but has no key.
 fn write(
     certificate_path: &Path,
     certificate: &str,

@@ -7,7 +7,8 @@ use roadstead_rpc::ProcessRole;
 
 const DIRECTORY: &str = "./roadstead-tls";
 
-/// Start of the long help text. Set where the command is listed, because the flattened structs would replace it here.
+/// Start of the long help text. It is attached in `command.rs`, because on `Flags` clap would replace it with the text
+/// of a flattened struct.
 pub(crate) const LONG_ABOUT: &str = "\
 Create the certificate authority of a cluster, and the certificates that it signs.
 

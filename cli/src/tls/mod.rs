@@ -1,12 +1,11 @@
-//! `roadstead tls`: the certificate authority of a cluster, and the certificates it signs.
+//! `roadstead tls`: creates the certificate authority of a cluster, and issues certificates signed by it.
 //!
-//! This file has the shortest and longest validity, the rules for names, and the printed text.
+//! This file validates the flags (`--valid`, `--name`), runs the subcommands and prints their result.
 
 pub(crate) mod authority;
 mod files;
 mod flags;
 
-use std::fmt;
 use std::time::Duration;
 
 use authority::{Authority, AuthorityError, Subject, Validity};
@@ -16,13 +15,14 @@ use roadstead_cli_common::text_forms::DurationText;
 use roadstead_proto::text::shell_word;
 use roadstead_rpc::ProcessRole;
 
+use crate::directory::is_plain_name;
 use crate::settings::tls::verify;
 pub(crate) use flags::{Flags, LONG_ABOUT};
 
-/// With a shorter validity, a certificate could expire before a process uses it.
-const VALID_MIN: Duration = Duration::from_secs(3600);
-/// A hundred years.
-const VALID_MAX: Duration = Duration::from_secs(36_500 * 24 * 3600);
+/// Minimum of `--valid`. With a shorter validity, a certificate could expire before a process uses it.
+const VALID_MIN: Duration = Duration::from_hours(1);
+/// Maximum of `--valid`: a hundred years.
+const VALID_MAX: Duration = Duration::from_hours(36_500 * 24);
 
 #[derive(Debug)]
 pub(crate) enum Plan {
@@ -77,12 +77,10 @@ fn validity(valid: DurationText) -> Result<Duration, PlanError> {
     if (VALID_MIN..=VALID_MAX).contains(&valid.0) { Ok(valid.0) } else { Err(PlanError::Valid(valid)) }
 }
 
-/// Whether a name can be used for files next to those of the authority.
+/// Whether `name` can be used for the files `NAME.pem` and `NAME.key`. `ca` cannot, because the authority's own files
+/// have that name.
 fn is_name(name: &str) -> bool {
-    (1..=64).contains(&name.len())
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'))
-        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && name != "ca"
+    is_plain_name(name) && name.starts_with(|first: char| first.is_ascii_alphanumeric()) && name != "ca"
 }
 
 /// Creates the files, and prints their paths and the next step.
@@ -94,89 +92,55 @@ pub(crate) fn run(plan: Plan) -> Result<(), TlsError> {
     Ok(roadstead_cli_common::exit::print(&output)?)
 }
 
-fn init(files: Files, valid: Duration) -> Result<TlsOutput, TlsError> {
+fn init(files: Files, valid: Duration) -> Result<String, TlsError> {
     files.ensure_no_authority()?;
     let authority = Authority::new()?;
     files.write_authority(&authority.certificate(Validity::from_now(valid))?, &authority.key())?;
-    Ok(TlsOutput::Init(files))
+    let directory = shell_word(files.path().display());
+    Ok(format!(
+        "Created a certificate authority:\n\n  \
+         {}  the certificate; copy it to every node, gateway and administrator\n  \
+         {}  the private key that signs certificates; keep it secret\n\n\
+         Next, issue a certificate for each node, gateway and administrator:\n\n  \
+         roadstead tls issue --dir {directory} --role node --name node-1\n  \
+         roadstead tls issue --dir {directory} --role gateway --name gateway-1\n  \
+         roadstead tls issue --dir {directory} --role admin --name admin\n",
+        files.authority().display(),
+        files.authority_key().display()
+    ))
 }
 
-fn issue(files: Files, role: ProcessRole, name: String, valid: Duration) -> Result<TlsOutput, TlsError> {
+fn issue(files: Files, role: ProcessRole, name: String, valid: Duration) -> Result<String, TlsError> {
     files.ensure_not_issued(&name)?;
     let (certificate, key) = files.read_authority()?;
     let subject = Subject { roles: vec![role], name: name.clone(), validity: Validity::from_now(valid) };
     let issued = Authority::from_key(&key)?.issue(&subject)?;
-    // Checked before anything is written: processes that trust this authority have to accept the certificate.
+    // The new certificate is verified against the authority's certificate before anything is written. This fails if
+    // `ca.key` and `ca.pem` do not belong together, or if the authority has expired.
     if let Err(reason) = verify(&certificate, &issued.certificate, role) {
         return Err(TlsError::Mismatch { files, reason });
     }
     files.write_issued(&name, &issued.certificate, &issued.key)?;
-    Ok(TlsOutput::Issue { files, role, name })
+    Ok(format!(
+        "Issued a certificate of the role {role}:\n\n  {}\n  {}  its private key\n\n\
+         Next, use both files with the certificate of the authority. Do not copy the key of the authority:\n\n  {}\n",
+        files.certificate(&name).display(),
+        files.key(&name).display(),
+        example_command(&files, role, &name)
+    ))
 }
 
-/// Output of the command.
-enum TlsOutput {
-    Init(Files),
-    Issue { files: Files, role: ProcessRole, name: String },
-}
-
-impl fmt::Display for TlsOutput {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Init(files) => {
-                writeln!(f, "Created a certificate authority:\n")?;
-                writeln!(
-                    f,
-                    "  {}  the certificate; copy it to every node, gateway and administrator",
-                    files.authority().display()
-                )?;
-                writeln!(
-                    f,
-                    "  {}  the private key that signs certificates; keep it secret",
-                    files.authority_key().display()
-                )?;
-                writeln!(f, "\nNext, issue a certificate for each node, gateway and administrator:\n")?;
-                for (role, name) in
-                    [(ProcessRole::Node, "node-1"), (ProcessRole::Gateway, "gateway-1"), (ProcessRole::Admin, "admin")]
-                {
-                    writeln!(
-                        f,
-                        "  roadstead tls issue --dir {} --role {role} --name {name}",
-                        shell_word(files.path().display())
-                    )?;
-                }
-                Ok(())
-            }
-            Self::Issue { files, role, name } => {
-                let certificate = files.certificate(name);
-                let key = files.key(name);
-                writeln!(f, "Issued a certificate of the role {role}:\n")?;
-                writeln!(f, "  {}", certificate.display())?;
-                writeln!(f, "  {}  its private key", key.display())?;
-                writeln!(
-                    f,
-                    "\nNext, use both files with the certificate of the authority. Do not copy the key of the authority:\n"
-                )?;
-                let ca = shell_word(files.authority().display());
-                let certificate = shell_word(certificate.display());
-                let key = shell_word(key.display());
-                match role {
-                    ProcessRole::Admin => {
-                        writeln!(
-                            f,
-                            "  export ROADSTEAD_ADMIN_CA={ca} ROADSTEAD_ADMIN_CERTIFICATE={certificate} ROADSTEAD_ADMIN_KEY={key}"
-                        )?;
-                        writeln!(f, "  roadstead cluster status --node HOST:PORT")
-                    }
-                    role => {
-                        writeln!(
-                            f,
-                            "  roadstead {role} --cluster-ca {ca} --cluster-certificate {certificate} --cluster-key {key} ..."
-                        )
-                    }
-                }
-            }
-        }
+/// Builds an example command line that shows the user how to use the newly issued certificate.
+fn example_command(files: &Files, role: ProcessRole, name: &str) -> String {
+    let ca = shell_word(files.authority().display());
+    let certificate = shell_word(files.certificate(name).display());
+    let key = shell_word(files.key(name).display());
+    match role {
+        ProcessRole::Admin => format!(
+            "export ROADSTEAD_ADMIN_CA={ca} ROADSTEAD_ADMIN_CERTIFICATE={certificate} ROADSTEAD_ADMIN_KEY={key}\n  \
+             roadstead cluster status --node HOST:PORT"
+        ),
+        _ => format!("roadstead {role} --cluster-ca {ca} --cluster-certificate {certificate} --cluster-key {key} ..."),
     }
 }
 

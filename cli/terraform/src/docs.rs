@@ -1,5 +1,6 @@
-//! Generates the pages in `clients/terraform/docs` from the schemas, in the format of the Terraform Registry. Their examples are
-//! blocks of `clients/terraform/example`, which `cargo xtask provider` applies.
+//! Generates the provider's documentation in `clients/terraform/docs` from the resource schemas, in the format of the
+//! Terraform Registry. The examples are copied from `clients/terraform/example`, which `cargo xtask provider` tests by
+//! applying it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -24,15 +25,20 @@ fn type_name(value_type: &Type) -> String {
 
 fn line(attribute: &Attribute) -> String {
     let mut traits = vec![type_name(&attribute.value_type)];
-    traits.extend(attribute.is_sensitive.then(|| "Sensitive".to_owned()));
-    traits.extend((attribute.source == Source::WriteOnly).then(|| "Write-only".to_owned()));
+    if attribute.is_sensitive {
+        traits.push("Sensitive".to_owned());
+    }
+    if attribute.source == Source::WriteOnly {
+        traits.push("Write-only".to_owned());
+    }
     let name = attribute.name;
     let nested = matches!(attribute.value_type, Type::Objects(_))
         .then(|| format!(" (see [below for nested schema](#nested-schema-for-{name}))"));
     format!("- `{name}` ({}) {}{}\n", traits.join(", "), attribute.full_description(), nested.unwrap_or_default())
 }
 
-/// The attributes by section. `heading` writes the title of a section.
+/// Renders the attributes as Markdown, in the sections Required, Optional and Read-Only. `heading` formats the title of
+/// a section.
 fn sections(attributes: &[Attribute], heading: fn(&str) -> String) -> String {
     let section_of = |attribute: &Attribute| match attribute.source {
         Source::Required => "Required",
@@ -58,7 +64,8 @@ fn sections(attributes: &[Attribute], heading: fn(&str) -> String) -> String {
     text
 }
 
-/// The blocks of the example that begin with one of these texts, each with its comment.
+/// Returns the blocks of `example/main.tf` that have a line starting with one of `beginnings`, together with their
+/// comments.
 fn example(beginnings: &[&str]) -> String {
     let code = fs::read_to_string(Path::new(DIRECTORY).join("example/main.tf")).unwrap();
     let begins =
@@ -84,7 +91,7 @@ fn page_of(kind: &str, keyword: &str, schema: &Schema) -> String {
     page(&format!("{name} {kind} - roadstead"), &format!("{name} ({kind})"), schema, &example)
 }
 
-/// By path.
+/// Generates all pages, keyed by their path below `docs`.
 fn pages() -> BTreeMap<String, String> {
     let title = "Roadstead Provider";
     let index = page(title, title, &provider_block::schema(), &example(&["terraform ", "provider "]));

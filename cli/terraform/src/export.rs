@@ -18,10 +18,11 @@ const HEAD: &str = "\
 # The import blocks can be deleted afterwards.
 ";
 
-/// The group of the admin token, which cannot be deleted.
+/// The ID of the group `default`. The admin token belongs to this group, and the group cannot be deleted.
 const FIRST_GROUP: u64 = 1;
 
-/// Exports the objects of one group, or all that the token may change.
+/// Generates Terraform code for the objects of `group`. Without a group, covers all objects that the caller's API token
+/// may change.
 pub async fn code(api: &Api, group: Option<u64>) -> Result<String, Failure> {
     let server = Server { api, action: "export the configuration".to_owned() };
     let caller = api.call(&server.action, v1::WHOAMI).await?.into_value();
@@ -36,7 +37,8 @@ pub async fn code(api: &Api, group: Option<u64>) -> Result<String, Failure> {
             match schema.name {
                 _ if group.is_some_and(|group| id(&object, group_field) != group) => {}
                 "group" if its_id == FIRST_GROUP || !is_admin => code.add_data_source(&schema, &object),
-                // `terraform destroy` would revoke the token that it runs with.
+                // The caller's token and the admin token are not exported. As resources, they would be revoked by
+                // `terraform destroy`, which needs a valid token itself.
                 "token" if Some(its_id) == caller.token_id || is_admin_token(&object) => {}
                 _ => code.add_resource(&schema, &object),
             }
@@ -54,7 +56,7 @@ struct Code {
     blocks: Vec<String>,
     imports: Vec<String>,
     addresses: Addresses,
-    /// With their resource.
+    /// The Terraform labels that are in use, each with its resource type. A label must be unique within its type.
     labels: HashSet<(&'static str, String)>,
 }
 
@@ -78,7 +80,8 @@ impl Code {
         self.addresses.insert((schema.name, id(object, "id")), address);
     }
 
-    /// The label of the object that it belongs to, and its own name: `team_a_hub`.
+    /// Builds a unique Terraform label from the label of the object's owner and the object's own name, such as
+    /// `team_a_hub` for upstream `hub` of group `team-a`.
     fn new_label(&mut self, schema: &Schema, object: &Object) -> String {
         let owner = schema.attributes.iter().find_map(|attribute| match attribute.value_type {
             Type::Id(resource) => self.addresses.get(&(resource, id(object, attribute.name)))?.rsplit('.').next(),

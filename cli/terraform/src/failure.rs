@@ -1,18 +1,19 @@
-//! Errors of the provider, and the attribute that each names.
+//! The error type of the Terraform provider. An error can name the attribute that caused it.
 
 use roadstead_cli_common::api::ApiError;
 use roadstead_cli_common::exit::sentence;
 
 use crate::messages::{AttributePath, Diagnostic, ERROR};
 
-/// The flags that errors of the command line name, and the attributes of the `provider` block for them.
+/// Error messages that are shared with the command line mention flags. Each flag is replaced by the matching attribute
+/// of the `provider` block.
 const FLAGS: [(&str, &str); 3] =
     [("--url", "the provider's `url`"), ("--token-file", "the provider's `token`"), ("--ca", "the provider's `ca`")];
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct Failure {
-    /// The attribute, or the field of the API, that has to be corrected.
+    /// The name of the Terraform attribute or API field that has the invalid value, if it is known.
     field: Option<String>,
     text: String,
 }
@@ -22,12 +23,14 @@ impl Failure {
         Self { field: None, text: text.into() }
     }
 
-    /// `reason` continues the name of the attribute.
+    /// An error about the value of an attribute. The message is the name of the attribute followed by `reason`, such as
+    /// "must be in the future".
     pub(super) fn invalid(attribute: &str, reason: impl std::fmt::Display) -> Self {
         Self::new(format!("{attribute} {reason}")).about(attribute)
     }
 
-    /// An error of the command line.
+    /// Converts an error of the code that is shared with the command line, and replaces the flags in its message by
+    /// provider attributes.
     pub(super) fn of_command(error: &(dyn std::error::Error + 'static)) -> Self {
         Self::new(FLAGS.iter().fold(sentence(error), |text, (flag, attribute)| text.replace(flag, attribute)))
     }
@@ -36,7 +39,9 @@ impl Failure {
         Self { field: Some(attribute.to_owned()), ..self }
     }
 
-    /// Terraform prints the line of the attribute. The API says `group` for `group_id`, and `password` for `password_wo`.
+    /// Converts the error to a Terraform diagnostic. If the invalid field matches one of `attributes`, the diagnostic
+    /// points to that attribute, so that Terraform prints its line. The field also matches with the suffix `_wo` or
+    /// `_id`: the API's `password` is the attribute `password_wo`, and `group` is `group_id`.
     pub(super) fn diagnostic(self, attributes: &[&str]) -> Diagnostic {
         let names = self.field.iter().flat_map(|field| ["_wo", "", "_id"].map(|suffix| format!("{field}{suffix}")));
         let attribute = names.into_iter().find(|name| attributes.contains(&name.as_str()));
@@ -50,7 +55,7 @@ impl Failure {
 impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
         let ApiError::Refused { reason, .. } = &error else { return Self::of_command(&error) };
-        // The reason begins with the name of a field.
+        // A validation error of the API begins with the name of the invalid field.
         let field = reason.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next().unwrap_or_default();
         Self::new(error.to_string()).about(field)
     }

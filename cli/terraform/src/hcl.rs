@@ -1,4 +1,4 @@
-//! Writes Terraform code, formatted as `terraform fmt` does (pure).
+//! Generates Terraform code as text, formatted as `terraform fmt` would. Does no I/O.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -9,17 +9,19 @@ use crate::SOURCE;
 use crate::schema::{Attribute, Source, Type};
 use crate::values::{Object, field};
 
-/// The address in the code of each object, by its resource and ID.
+/// The Terraform address of each exported object, such as `roadstead_group.team_a`, by resource type and ID.
 pub(super) type Addresses = HashMap<(&'static str, u64), String>;
 
-/// The `terraform` block. Write-only attributes need version 1.11.
+/// Generates the `terraform` block that declares this provider. It requires Terraform 1.11, which introduced write-only
+/// attributes.
 pub(super) fn requirements() -> String {
     format!(
         "terraform {{\n  required_version = \">= 1.11\"\n\n  required_providers {{\n    roadstead = {{\n      source = \"{SOURCE}\"\n    }}\n  }}\n}}\n"
     )
 }
 
-/// A block with the attributes of an object that differ from their defaults. `comment` becomes its last line.
+/// Renders an HCL block with those attributes of `object` that differ from their defaults. `comment`, if given, is the
+/// last line inside the block.
 pub(super) fn block(
     head: &str,
     attributes: &[Attribute],
@@ -90,7 +92,8 @@ fn inline_object(fields: impl Iterator<Item = String>) -> String {
     format!("{{ {} }}", fields.collect::<Vec<_>>().join(", "))
 }
 
-/// Whether the text consists of certificates, and a heredoc would not change it.
+/// Whether the text consists of PEM certificates that can be written as an HCL heredoc without any change to their
+/// content.
 fn is_pem(text: &str) -> bool {
     let is_base64 = |line: &str| {
         line.len().is_multiple_of(4) && line.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte))
@@ -102,7 +105,8 @@ fn is_pem(text: &str) -> bool {
     text.strip_suffix("-----\n").is_some() && text.split_terminator('\n').all(is_plain)
 }
 
-/// Names and descriptions come from other teams. In the code of an admin, they must never become expressions.
+/// Writes an HCL string literal, and escapes `${` and `%{`. Names and descriptions are chosen by other teams, and must
+/// never be evaluated as expressions when an admin applies the exported code.
 fn quoted(text: &str) -> String {
     let mut quoted = String::from('"');
     let mut characters = text.chars().peekable();
@@ -110,7 +114,8 @@ fn quoted(text: &str) -> String {
         let _ = match character {
             '"' | '\\' => write!(quoted, "\\{character}"),
             '\n' => write!(quoted, "\\n"),
-            // `$${` would be wrong after another `$`.
+            // `${` and `%{` would start an HCL template. Their first character is written as a Unicode escape, because
+            // the usual escape `$${` is misread if another `$` precedes it.
             '$' | '%' if characters.peek() == Some(&'{') => write!(quoted, "\\u{:04X}", u32::from(character)),
             _ if character.is_control() => write!(quoted, "\\u{:04X}", u32::from(character)),
             _ => write!(quoted, "{character}"),

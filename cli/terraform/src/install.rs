@@ -22,10 +22,11 @@ pub(super) fn run(mirror: Option<PathBuf>) -> Result<(), ProviderError> {
     Ok(print(&format_args!("Installed {}\n\n{next}\n\n{}", path.display(), requirements()))?)
 }
 
-/// A link would not do: Terraform records the hash of each version, and an upgrade of this program would change it.
+/// Copies this executable to `path`. A symbolic link would break after an upgrade of the program, because Terraform
+/// records the hash of each provider version.
 fn copy_program(directory: &Path, path: &Path) -> io::Result<()> {
     fs::create_dir_all(directory)?;
-    // The previous copy may be running.
+    // The copy is written to a temporary file and renamed, because the previous copy may be running.
     let copy = NamedTempFile::new_in(directory)?;
     fs::copy(env::current_exe()?, &copy)?;
     copy.persist(path)?;

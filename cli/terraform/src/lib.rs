@@ -1,6 +1,8 @@
-//! The Terraform provider: this program, when Terraform starts it as `terraform-provider-roadstead`.
+//! The Terraform provider. It is the `roadstead` executable itself, started by Terraform under the name
+//! `terraform-provider-roadstead`.
 //!
-//! Attributes have the names of the API's fields, so an object of the API is the state of its resource.
+//! Terraform attributes are named like the fields of the management API, so a JSON object of the API can be used
+//! directly as the state of its resource.
 
 #[cfg(test)]
 mod docs;
@@ -24,10 +26,12 @@ use std::path::PathBuf;
 pub use failure::Failure;
 use roadstead_cli_common::exit::OutputError;
 
-/// Terraform starts a file whose name begins with this.
+/// The start of the file name under which Terraform looks for the provider. The program acts as the provider if it is
+/// started with such a name.
 pub const PROGRAM: &str = "terraform-provider-roadstead";
 
-/// The `source` in `required_providers`. No registry has this host, so a stranger's provider is never downloaded in its place.
+/// The `source` in `required_providers`. No Terraform registry exists at this host, so Terraform can never download a
+/// third party's provider instead.
 const SOURCE: &str = "terraform.local/roadstead/roadstead";
 
 pub const LONG_ABOUT: &str = "\

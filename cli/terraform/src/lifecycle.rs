@@ -1,4 +1,4 @@
-//! What a resource has to implement, and its requests to the management API.
+//! The trait that each Terraform resource implements, and the client through which resources call the management API.
 
 use std::time::Duration;
 
@@ -11,46 +11,53 @@ use crate::failure::Failure;
 use crate::schema::Schema;
 use crate::values::{Object, Values};
 
-/// In milliseconds. Together they outlast an election, and the removal of a gateway from a load balancer.
+/// Pauses between the attempts of a request, in milliseconds. Together they last longer than a raft election takes, and
+/// longer than a load balancer needs to drop a stopped server.
 const RETRY_PAUSES: [u64; 5] = [250, 750, 2000, 3000, 4000];
 
-/// A kind of object of the API. Methods return objects with the fields that the API reports, and at least an `id`.
+/// A Terraform resource type, which manages one kind of object of the API. Its methods return objects with the fields
+/// that the API reports, including at least `id`.
 ///
-/// `settings` has every attribute that can be configured, with defaults and write-only values.
+/// Where a method has a `settings` parameter, it holds every configurable attribute, including defaults and write-only
+/// values.
 #[async_trait]
 pub(super) trait Resource: Sync {
     fn schema(&self) -> Schema;
 
-    /// Whether only admins can read the objects.
+    /// Whether reading objects of this resource type requires a token with the admin role.
     fn is_for_admins(&self) -> bool {
         false
     }
 
-    /// Refuses a plan that cannot be applied, before Terraform changes anything. Only `config` has the write-only values.
+    /// Rejects a Terraform plan that cannot be applied, before anything is changed. Write-only values such as passwords
+    /// are only in `_config`, not in `_planned`.
     fn check_plan(&self, _prior: Option<&Object>, _planned: &Values, _config: &Values) -> Result<(), Failure> {
         Ok(())
     }
 
-    /// All objects that the token can see.
+    /// Lists all objects of this resource type that the provider's API token can see.
     async fn list(&self, server: &Server<'_>) -> Result<Vec<Object>, Failure>;
 
-    /// `None` if the object does not exist.
+    /// Reads an object from the server. `None` if it does not exist.
     async fn read(&self, server: &Server<'_>, id: u64) -> Result<Option<Object>, Failure>;
 
-    /// The part of an object that the code manages, for a resource with this state.
+    /// Removes the parts of `actual` that the Terraform code does not manage, so that they do not show as drift.
+    /// `state` is the resource's current state.
     async fn managed(&self, _server: &Server<'_>, _state: &Object, actual: Object) -> Result<Object, Failure> {
         Ok(actual)
     }
 
-    /// Creates the object with one change.
+    /// Creates the object with a single write request. Further requests belong in `complete`.
     async fn create(&self, server: &Server<'_>, settings: &Object) -> Result<Object, Failure>;
 
-    /// Makes the further changes that a new object needs. If they fail, the object is in the state nevertheless.
+    /// Finishes setting up an object after `create`, if that takes more than one request. If this fails, the object is
+    /// still recorded in the Terraform state.
     async fn complete(&self, _server: &Server<'_>, created: &Object, _settings: &Object) -> Result<Object, Failure> {
         Ok(created.clone())
     }
 
-    /// The default is for objects that cannot be changed: a new value of any attribute replaces them.
+    /// Updates the object in place. The default does nothing: it is for immutable objects, which Terraform replaces if
+    /// any attribute changes.
     async fn update(
         &self,
         _server: &Server<'_>,
@@ -64,15 +71,16 @@ pub(super) trait Resource: Sync {
     async fn delete(&self, server: &Server<'_>, id: u64) -> Result<(), Failure>;
 }
 
-/// The API, for the requests of one action.
+/// A client of the management API for one Terraform operation. It retries requests, and names the operation in errors.
 pub(super) struct Server<'a> {
     pub(super) api: &'a Api,
-    /// Named in errors, such as `create the upstream`.
+    /// The operation as a phrase for error messages, such as `create the upstream`.
     pub(super) action: String,
 }
 
 impl Server<'_> {
-    /// `None` if the object does not exist, or belongs to another group than the token.
+    /// Reads an object. `None` if it does not exist, or if it belongs to a group that the provider's API token cannot
+    /// access.
     pub(super) async fn get<R>(&self, request: Request<R>) -> Result<Option<Object>, Failure> {
         match self.call::<Object>(request.read_as()).await {
             Ok(object) => Ok(Some(object)),
@@ -90,7 +98,8 @@ impl Server<'_> {
         Ok(self.call(request.read_as()).await?)
     }
 
-    /// Succeeds if the object does not exist: it may have been deleted with another one.
+    /// Deletes an object. A 404 counts as success, because the object may have been deleted together with another
+    /// object.
     pub(super) async fn delete(&self, request: Request<()>) -> Result<(), Failure> {
         match self.call(request).await {
             Err(error) if error.is_not_found() => Ok(()),
@@ -98,7 +107,7 @@ impl Server<'_> {
         }
     }
 
-    /// Whom the token stands for.
+    /// Returns the name, role and group of the provider's token.
     pub(super) async fn caller(&self) -> Result<Caller, Failure> {
         Ok(self.call(v1::WHOAMI).await?)
     }
@@ -109,7 +118,8 @@ impl Server<'_> {
     }
 }
 
-/// Repeats a request while a gateway restarts or the nodes elect a leader. One that creates an object is repeated only if it was not sent.
+/// Retries a request, to outlast a server restart or a raft election. Unless `is_repeatable` is set, the request is
+/// retried only if it never reached the server, so that no object is created twice.
 async fn with_retries<T, F: Future<Output = Result<T, ApiError>>>(
     is_repeatable: bool,
     attempt: impl Fn() -> F,
@@ -125,7 +135,9 @@ async fn with_retries<T, F: Future<Output = Result<T, ApiError>>>(
     attempt().await
 }
 
-/// Refuses to create an object that exists only once, and that the API would overwrite.
+/// Fails if the object to be created already exists. This is for objects that exist at most once, such as a registry's
+/// list of images to pre-download. The API would silently overwrite such an object, so the user has to import it
+/// instead.
 pub(super) async fn check_absent(resource: &dyn Resource, server: &Server<'_>, id: u64) -> Result<(), Failure> {
     match resource.read(server, id).await? {
         Some(_) => {
@@ -135,7 +147,7 @@ pub(super) async fn check_absent(resource: &dyn Resource, server: &Server<'_>, i
     }
 }
 
-/// Reads an object that has to exist.
+/// Reads an object from the server, and fails if it does not exist.
 pub(super) async fn existing(resource: &dyn Resource, server: &Server<'_>, id: u64) -> Result<Object, Failure> {
     let missing =
         || Failure::new(format!("{} {id} does not exist, or the token has no access to it", resource.schema().noun()));

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 
-/// Of `Diagnostic::severity`.
+/// The value of `Diagnostic::severity` for an error.
 pub(super) const ERROR: i32 = 1;
-/// Of `description_kind`.
+/// The value of `description_kind` for Markdown.
 pub(super) const MARKDOWN: i32 = 1;
-/// Of `NestedType::nesting`.
+/// The value of `NestedType::nesting` for a list of objects.
 pub(super) const LIST: i32 = 2;
 
 #[derive(Clone, PartialEq, Message)]
@@ -72,7 +72,7 @@ pub(super) struct Block {
 pub(super) struct Attribute {
     #[prost(string, tag = "1")]
     pub(super) name: String,
-    /// JSON. Empty with `nested_type`.
+    /// The attribute's type constraint, as JSON. Empty if `nested_type` is set.
     #[prost(bytes, tag = "2")]
     pub(super) value_type: Vec<u8>,
     #[prost(string, tag = "3")]
@@ -101,7 +101,7 @@ pub(super) struct NestedType {
     pub(super) nesting: i32,
 }
 
-/// Of `ValidateResourceConfig` and `ReadDataSource`.
+/// The request of `ValidateResourceConfig` and `ReadDataSource`.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct ConfigRequest {
     #[prost(string, tag = "1")]
@@ -147,26 +147,27 @@ pub(super) struct ReadRequest {
     pub(super) private: Vec<u8>,
 }
 
-/// Of `ReadResource`, `UpgradeResourceState` and `ReadDataSource`.
+/// The response of `ReadResource`, `UpgradeResourceState` and `ReadDataSource`.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct StateResponse {
     #[prost(message, optional, tag = "1")]
     pub(super) state: Option<DynamicValue>,
     #[prost(message, repeated, tag = "2")]
     pub(super) diagnostics: Vec<Diagnostic>,
-    /// Only of `ReadResource`.
+    /// Provider data that Terraform stores beside the state. Only the response of `ReadResource` has this field.
     #[prost(bytes, tag = "3")]
     pub(super) private: Vec<u8>,
 }
 
-/// Of `PlanResourceChange` and `ApplyResourceChange`.
+/// The request of `PlanResourceChange` and `ApplyResourceChange`.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct ChangeRequest {
     #[prost(string, tag = "1")]
     pub(super) type_name: String,
     #[prost(message, optional, tag = "2")]
     pub(super) prior_state: Option<DynamicValue>,
-    /// Proposed for a plan, planned for an apply. Null to destroy the resource.
+    /// The proposed state in a plan request, and the planned state in an apply request. Null if the resource is to be
+    /// destroyed.
     #[prost(message, optional, tag = "3")]
     pub(super) new_state: Option<DynamicValue>,
     #[prost(message, optional, tag = "4")]

@@ -1,8 +1,8 @@
 //! Serves the plugin protocol to the Terraform process that started this one.
 //!
 //! The provider listens on a Unix socket, and prints its path and a new certificate on standard output
-//! (<https://github.com/hashicorp/go-plugin/blob/main/docs/internals.md>). The socket is in a directory that only this user can enter,
-//! so the certificate of the client is not checked.
+//! (<https://github.com/hashicorp/go-plugin/blob/main/docs/internals.md>). The socket is in a directory that only this
+//! user can enter, so the certificate of the client is not checked.
 
 use std::convert::Infallible;
 use std::env;
@@ -45,7 +45,8 @@ pub(super) fn run() -> Result<(), ProviderError> {
 }
 
 async fn serve() -> Result<(), ProviderError> {
-    // Ctrl-C reaches this process too. Terraform waits for the running changes, and records them in its state.
+    // SIGINT is ignored. Ctrl-C reaches the provider too, but Terraform waits for the running changes so that it can
+    // record them in its state.
     let _ignored = signal(SignalKind::interrupt())?;
     let terraform = parent_id();
     let (directory, listener) =
@@ -57,9 +58,10 @@ async fn serve() -> Result<(), ProviderError> {
     print(&format_args!("1|6|unix|{}|grpc|{}\n", socket.display(), STANDARD_NO_PAD.encode(certificate)))?;
     loop {
         tokio::select! {
-            accepted = listener.accept() => drop(tokio::spawn(connection(accepted?.0, tls.clone(), router.clone()))),
+            accepted = listener.accept() => { tokio::spawn(connection(accepted?.0, tls.clone(), router.clone())); }
             () = stopped.cancelled() => return Ok(()),
-            // Terraform may be killed.
+            // If Terraform is killed, it sends no shutdown request. The provider notices that its parent process has
+            // changed, and exits.
             () = tokio::time::sleep(Duration::from_secs(1)) => if parent_id() != terraform { return Ok(()) },
         }
     }
@@ -83,7 +85,7 @@ fn tls() -> Result<(CertificateDer<'static>, TlsAcceptor), ProviderError> {
     Ok((certificate, Arc::new(config).into()))
 }
 
-/// Terraform reports a connection that fails.
+/// Serves one connection. Errors are ignored, because Terraform reports a failed connection itself.
 async fn connection(stream: UnixStream, tls: TlsAcceptor, router: Router) {
     let Ok(stream) = tls.accept(stream).await else { return };
     let service = TowerToHyperService::new(router);
@@ -103,7 +105,8 @@ fn router(provider: &Arc<Provider>, stopped: CancellationToken) -> Router {
         ("ApplyResourceChange", unary(provider, Provider::apply)),
         ("ImportResourceState", unary(provider, Provider::import)),
         ("ReadDataSource", unary(provider, Provider::look_up)),
-        // Changes are short, and one that is cancelled may leave an object that the state does not have.
+        // Terraform's request to stop is acknowledged, but running changes are not cancelled. They are short, and a
+        // cancelled change could leave an object on the server that is missing from the Terraform state.
         ("StopProvider", unary(provider, Provider::nothing_to_do)),
     ];
     let shutdown = unary(provider, move |_, (): ()| {

@@ -1,4 +1,4 @@
-//! Answers the calls of Terraform.
+//! Implements the gRPC methods of Terraform's provider protocol: validate, plan, apply, read and import.
 
 use std::sync::{Arc, OnceLock};
 
@@ -21,7 +21,8 @@ use crate::values::{Object, Values, encode_state, field, id};
 
 #[derive(Debug, Default)]
 pub(super) struct Provider {
-    /// Empty while the `provider` block depends on a resource that does not exist yet. New resources are planned without it.
+    /// The API client. It is not set while the `provider` block depends on a resource that does not exist yet. New
+    /// resources can be planned without it.
     api: OnceLock<Api>,
 }
 
@@ -62,7 +63,8 @@ impl Provider {
         }
     }
 
-    /// Reads a state of any version. Versions differ only by optional attributes.
+    /// Converts a resource state that another version of this provider wrote to the current schema. No real migration
+    /// is needed, because the versions differ only in optional attributes.
     pub(super) async fn upgrade(self: Arc<Self>, request: UpgradeRequest) -> StateResponse {
         let upgraded = resources::find(&request.type_name).and_then(|resource| {
             let stored = serde_json::from_slice(&request.raw_state.unwrap_or_default().json);
@@ -137,7 +139,7 @@ impl Provider {
         }
     }
 
-    /// Finds the one object that has the configured attributes of a data source.
+    /// Reads a Terraform data source: finds the one object on the server that matches the configured attributes.
     pub(super) async fn look_up(self: Arc<Self>, request: ConfigRequest) -> StateResponse {
         let found = async {
             let source = resources::find_data_source(&request.type_name)?;
@@ -157,14 +159,16 @@ impl Provider {
         state_response(&request.type_name, found.await)
     }
 
-    /// Creates, updates or deletes an object. `state` is what exists afterwards, also after a failure.
+    /// Creates, updates or deletes an object on the server. Sets `state` to the object's state afterwards, even if the
+    /// change fails halfway.
     async fn change(&self, request: &ChangeRequest, state: &mut Option<State>) -> Result<(), Failure> {
         *state = decode_state(request.prior_state.as_ref(), &request.private)?;
         let resource = resources::find(&request.type_name)?;
         let schema = resource.schema();
         let prior = state.as_ref().map(|prior| prior.attributes.clone());
         let Some(planned) = Values::decode(request.new_state.as_ref())? else {
-            // A plan may have been made without a refresh, or with another token.
+            // The object is read again before it is deleted, to confirm that its ID still refers to the same object.
+            // The Terraform plan may have been made without a refresh, or with another API token.
             if let Some(existing) = self.refresh(resource, state.clone().unwrap_or_default()).await? {
                 resource.delete(&self.server("delete", &schema)?, id(&existing.attributes, "id")).await?;
             }
@@ -172,7 +176,8 @@ impl Provider {
             return Ok(());
         };
         let config = decode(request.config.as_ref())?;
-        // Only now does the configuration have the values that `ignore_changes` keeps out of the plan.
+        // The plan is validated a second time here. Values that `ignore_changes` keeps out of the plan appear in the
+        // configuration only during the apply.
         resource.check_plan(prior.as_ref(), &planned, &config)?;
         let settings = state::settings(&schema, &planned.known, &config.known);
         self.check_references(&schema, prior.as_ref(), &settings).await?;
@@ -187,7 +192,7 @@ impl Provider {
         };
         match (&changed, state.clone()) {
             (Ok(actual), before) => *state = Some(before.unwrap_or_default().applied(&schema, &planned.known, actual)),
-            // A change of several steps may have been made in part.
+            // A change with several requests may have succeeded in part, so the state is read from the server again.
             (Err(_), Some(before)) if let Ok(Some(now)) = self.refresh(resource, before.clone()).await => {
                 *state = Some(now)
             }
@@ -196,7 +201,8 @@ impl Provider {
         changed.map(drop)
     }
 
-    /// The API does not say which of several objects is missing, and creates the missing group of a new registry.
+    /// Checks that the objects that a resource newly refers to by ID exist. The API's own 404 would not say which one
+    /// is missing. Also, when a registry is created, the API would create a missing group instead of failing.
     async fn check_references(
         &self,
         schema: &Schema,
@@ -215,12 +221,14 @@ impl Provider {
         Ok(())
     }
 
-    /// `None` if the object no longer exists.
+    /// Reads the object from the server, and returns its updated state. `None` if the object no longer exists.
     async fn refresh(&self, resource: &dyn Resource, state: State) -> Result<Option<State>, Failure> {
         let schema = resource.schema();
-        let (server, id) = (self.server("read", &schema)?, id(&state.attributes, "id"));
+        let server = self.server("read", &schema)?;
+        let id = id(&state.attributes, "id");
         let Some(actual) = resource.read(&server, id).await? else {
-            // Roadstead answers 404 to the token of another group too.
+            // A 404 may also mean that the object exists, but in a group that the provider's API token cannot access.
+            // That case is an error, so that Terraform does not drop an existing object from its state.
             let caller = server.caller().await?;
             return match state.origin.group.filter(|group| *group != caller.group_id && caller.role != Role::Admin) {
                 Some(group) => Err(Failure::new(format!(
@@ -266,9 +274,11 @@ fn decode_state(state: Option<&DynamicValue>, private: &[u8]) -> Result<Option<S
     Ok(Values::decode(state)?.map(|values| State { attributes: values.known, origin }))
 }
 
-/// The state and the private data of a response.
+/// Encodes a resource's state for a response to Terraform. Returns the attributes, and the opaque private data that
+/// Terraform stores beside them.
 fn encode(state: Option<State>) -> (Option<DynamicValue>, Vec<u8>) {
-    // The response for a data source has another field in this place.
+    // The private data (`origin`) is left out if it is empty. That matters for data sources: they share this response
+    // type, but in their protobuf message the field number of `private` has another meaning.
     let origin = state.as_ref().map(|state| &state.origin).filter(|origin| **origin != Origin::default());
     let private = origin.and_then(|origin| serde_json::to_vec(origin).ok()).unwrap_or_default();
     (Some(encode_state(state.map(|state| state.attributes))), private)

@@ -33,7 +33,7 @@ pub(super) fn schema() -> Schema {
     }
 }
 
-/// Attributes that are left out have the defaults of the command line.
+/// Creates the API client from the `provider` block. Omitted attributes have the same defaults as on the command line.
 pub(super) fn connect(config: &Object) -> Result<Api, Failure> {
     let text = |name| field(config, name).as_str().filter(|text| !text.is_empty());
     let access = ServerAccess { url: text("url").map(str::to_owned), ..ServerAccess::default() };

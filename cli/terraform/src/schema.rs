@@ -1,4 +1,4 @@
-//! The attributes of a resource, their types, and which values are invalid.
+//! Terraform schemas: the attributes of a resource, their types, and the validation of their values.
 
 use roadstead_api::spec::{Field, FieldKind};
 use serde_json::{Value, json};
@@ -9,9 +9,9 @@ use crate::values::{Object, field};
 
 #[derive(Debug, Clone)]
 pub(super) struct Schema {
-    /// Without `roadstead_`.
+    /// The name of the resource type, without the prefix `roadstead_`.
     pub(super) name: &'static str,
-    /// Markdown. The first sentence is the summary.
+    /// The description in Markdown. Its first sentence is the summary.
     pub(super) description: &'static str,
     pub(super) attributes: Vec<Attribute>,
 }
@@ -22,32 +22,35 @@ pub(super) struct Attribute {
     pub(super) value_type: Type,
     pub(super) source: Source,
     pub(super) is_sensitive: bool,
-    /// Whether a change needs a new object.
+    /// Whether a change of this attribute makes Terraform replace the object.
     pub(super) replaces: bool,
-    /// For a computed one: the attributes whose change may change it.
+    /// For a computed attribute: the attributes that it is derived from. If one of them changes, this attribute is
+    /// unknown until the apply.
     pub(super) follows: &'static [&'static str],
-    /// The part of a value of the server that Terraform manages, by the value in the state. Without one, it is the whole.
+    /// Reduces the server's value (second argument) to the part that Terraform manages, given the value in the state
+    /// (first argument). If `None`, Terraform manages the whole value.
     pub(super) managed: Option<fn(&Value, Value) -> Value>,
     description: &'static str,
-    /// Without one, `field` validates the value.
+    /// A custom function that validates and normalises a value. If `None`, the value is validated against `field`, the
+    /// API's description of this attribute.
     parser: Option<Parser>,
     field: Option<&'static Field>,
 }
 
-/// Returns a value that is not null as the server stores it, or why the server would refuse it.
+/// Converts a non-null value to the form in which the server stores it, or returns why the server would refuse it.
 pub(super) type Parser = fn(&Value) -> Result<Value, String>;
 
 #[derive(Debug, Clone)]
 pub(super) enum Type {
     Bool,
-    /// A whole number from 0.
+    /// A non-negative integer.
     Number,
-    /// The ID of an object of the named resource.
+    /// The ID of another object. The string is that object's resource type, such as `group`.
     Id(&'static str),
     Text,
     OneOf(Vec<&'static str>),
     List(Box<Type>),
-    /// Texts by name.
+    /// A map from strings to strings.
     Map,
     /// A list of objects with these attributes.
     Objects(Vec<Attribute>),
@@ -57,11 +60,13 @@ pub(super) enum Type {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Source {
     Required,
-    /// With its default. A value that is left out is reset, so that a change by hand shows as drift.
+    /// Optional, with this default. An omitted attribute is reset to the default, so that a manual change on the server
+    /// shows as drift.
     Optional(Value),
-    /// Optional, and neither in plans nor in the state.
+    /// An optional, write-only attribute such as a password. Terraform stores its value neither in plans nor in the
+    /// state.
     WriteOnly,
-    /// From the server.
+    /// The server sets the value, and it cannot be configured.
     Computed,
 }
 
@@ -70,7 +75,7 @@ impl Schema {
         format!("roadstead_{}", self.name)
     }
 
-    /// For messages, such as `claim rule`.
+    /// The name of the resource type for messages, such as `claim rule`.
     pub(super) fn noun(&self) -> String {
         self.name.replace('_', " ")
     }
@@ -95,7 +100,8 @@ impl Schema {
     }
 }
 
-/// Exactly these attributes of an object. Terraform accepts neither more nor fewer.
+/// Returns an object with exactly the given attributes: missing ones become null, and other fields are dropped.
+/// Terraform rejects a state with more or fewer attributes than the schema.
 pub(super) fn select(attributes: &[Attribute], object: &Object) -> Object {
     let pair =
         |attribute: &Attribute| (attribute.name.to_owned(), attribute.value_type.select(field(object, attribute.name)));
@@ -136,12 +142,14 @@ impl Attribute {
         }
     }
 
-    /// The attribute for the field with this name in a specification.
+    /// Builds the Terraform attribute for the API field called `name`. `spec` describes the fields of the API object,
+    /// and must contain it.
     pub(super) fn of(spec: &'static [Field], name: &str) -> Self {
         Self::from(spec.iter().find(|field| field.name == name).expect("the specification has this field"))
     }
 
-    /// The attributes for all fields of a specification, and the ID with its description.
+    /// Builds a Terraform attribute for each API field in `spec`, and adds the `id` attribute. The parameter `id` is
+    /// the description of that attribute.
     pub(super) fn all_of(spec: &'static [Field], id: &'static str) -> Vec<Self> {
         spec.iter().map(Self::from).chain([Self::id(id)]).collect()
     }
@@ -198,7 +206,8 @@ impl Attribute {
         }
     }
 
-    /// Whether the server stores both values alike, such as `2030-01-01` and `2030-01-01T00:00:00Z`.
+    /// Whether two values are equal once the server has normalised them, such as `2030-01-01` and
+    /// `2030-01-01T00:00:00Z`.
     pub(super) fn is_same(&self, one: &Value, other: &Value) -> bool {
         let stored = |value: &Value| if value.is_null() { Some(Value::Null) } else { self.stored(value).ok() };
         one == other || stored(one).is_some_and(|one| Some(one) == stored(other))
@@ -246,7 +255,8 @@ impl Attribute {
             description_kind: MARKDOWN,
             required: self.source == Source::Required,
             optional: matches!(self.source, Source::Optional(_) | Source::WriteOnly),
-            // Only a computed attribute may get a value that the configuration does not have.
+            // An attribute with a default is declared as computed, because Terraform lets a provider fill in an omitted
+            // value only for computed attributes.
             computed: self.source == Source::Computed || !self.default_value().is_null(),
             sensitive: self.is_sensitive,
             write_only: self.source == Source::WriteOnly,
@@ -259,7 +269,8 @@ impl Type {
         Self::List(Box::new(item))
     }
 
-    /// Removes the fields of nested objects that a later version of the API may add.
+    /// Restricts nested objects in `value` to the attributes in the schema. This drops fields that a newer server may
+    /// add.
     pub(super) fn select(&self, value: &Value) -> Value {
         match (self, value) {
             (Self::Objects(attributes), Value::Array(items)) => {
@@ -269,7 +280,7 @@ impl Type {
         }
     }
 
-    /// The resource and the ID of each object that the value refers to.
+    /// Returns the resource type and the ID of each object that `value` refers to.
     pub(super) fn references(&self, value: &Value) -> Vec<(&'static str, u64)> {
         let items = value.as_array().into_iter().flatten();
         match self {
@@ -282,7 +293,8 @@ impl Type {
         }
     }
 
-    /// Terraform has checked the rest of the type.
+    /// Checks what Terraform's own type check does not: whole non-negative numbers, permitted names, and no null in
+    /// collections.
     fn validate(&self, value: &Value) -> Result<(), String> {
         let mut items = value.as_array().into_iter().flatten();
         match self {
@@ -305,7 +317,8 @@ impl Type {
         }
     }
 
-    /// The type as Terraform writes it. `None` for nested attributes.
+    /// The type constraint in the JSON form of Terraform's plugin protocol, such as `"number"`. `None` for a list of
+    /// objects, which is declared through nested attributes instead.
     fn constraint(&self) -> Option<Value> {
         Some(match self {
             Self::Bool => json!("bool"),

@@ -1,4 +1,5 @@
-//! The planned state of a resource, its state after a change, and drift (pure).
+//! Pure functions that compute the state of a Terraform resource: the planned state, the state after an apply, and the
+//! state after a refresh.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -6,25 +7,27 @@ use serde_json::Value;
 use crate::schema::{Attribute, Schema, Source, select};
 use crate::values::{Object, Values, field};
 
-/// What Terraform records of a resource.
+/// The Terraform state of one resource: its attributes, and private data that identifies the object on the server.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct State {
     pub(super) attributes: Object,
     pub(super) origin: Origin,
 }
 
-/// Identifies an object beyond its ID. Terraform stores it as private data.
+/// Facts that identify an object more reliably than its ID alone. Terraform stores them as the resource's private data,
+/// which users do not see.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Origin {
-    /// Empty if it is not known. Another server, or one that was set up again, has other objects with the same IDs.
+    /// The creation time of the object, or empty if it is unknown. IDs are reused by other servers and after a
+    /// reinstallation, so this tells two objects with the same ID apart.
     pub(super) created_at: String,
-    /// The group whose tokens can read it.
+    /// The group that owns the object. Tokens of other groups get a 404 for it, unless they have the role admin.
     pub(super) group: Option<u64>,
 }
 
 pub(super) struct Plan {
     pub(super) values: Values,
-    /// The changed attributes that need a new object.
+    /// The changed attributes that force Terraform to replace the object.
     pub(super) replaced_by: Vec<&'static str>,
 }
 
@@ -50,7 +53,8 @@ pub(super) fn plan(schema: &Schema, prior: Option<&Object>, config: &Values) -> 
                 values.unknown.insert(name.to_owned(), unknown.clone());
                 continue;
             }
-            // Terraform accepts the prior value in place of a configured one, but not of null.
+            // If the configured value is only another spelling of the prior value, the prior value is planned, so that
+            // no change shows. Terraform allows that only if the configured value is not null.
             (_, Some(prior)) if config.has(name) && keeps(attribute, prior, &config.known) => field(prior, name),
             _ => configured(attribute, &config.known),
         };
@@ -66,8 +70,9 @@ fn keeps(attribute: &Attribute, prior: &Object, config: &Object) -> bool {
     !prior.is_null() && attribute.is_same(prior, field(config, attribute.name))
 }
 
-/// The attributes that are sent to the server. Only write-only values come from the configuration: it also has the values that
-/// `ignore_changes` has kept out of the plan.
+/// Returns the attributes to send to the server. They are taken from the plan, because the configuration also has
+/// values that `ignore_changes` excludes. Only write-only values come from the configuration, because a plan never
+/// contains them.
 pub(super) fn settings(schema: &Schema, planned: &Object, config: &Object) -> Object {
     let setting = |attribute: &Attribute| {
         let values = match attribute.source {
@@ -85,7 +90,8 @@ fn configured<'a>(attribute: &'a Attribute, config: &'a Object) -> &'a Value {
 }
 
 impl State {
-    /// The state after the server has answered a change with `actual`. Terraform requires it to equal the plan.
+    /// The state after an apply: the planned values, with the computed attributes from the server's response `actual`.
+    /// Terraform requires all values that were known in the plan to stay the same.
     pub(super) fn applied(self, schema: &Schema, planned: &Object, actual: &Object) -> Self {
         let mut attributes = select(&schema.attributes, planned);
         let computed = reported(schema, actual).filter(|(attribute, _)| attribute.source == Source::Computed);
@@ -93,13 +99,14 @@ impl State {
         Self { attributes, ..self }
     }
 
-    /// Whether `actual` is the object that the state describes.
+    /// Whether `actual` is the object that this state was recorded for, and not another one with the same ID. Compares
+    /// the creation times.
     pub(super) fn describes(&self, actual: &Object) -> bool {
         self.origin.created_at.is_empty() || *field(actual, "created_at") == *self.origin.created_at
     }
 
-    /// The state after the object was read as `actual`. Attributes that the server does not report stay, and so do other spellings
-    /// of the same value.
+    /// The state after a refresh that read `actual` from the server. An attribute keeps its value if the server does
+    /// not report it, or reports the same value in another spelling.
     pub(super) fn refreshed(self, schema: &Schema, actual: &Object) -> Self {
         let mut attributes = select(&schema.attributes, &self.attributes);
         for (attribute, value) in reported(schema, actual) {
@@ -115,7 +122,7 @@ impl State {
     }
 }
 
-/// The attributes that an object of the API has, with their values.
+/// Returns those attributes of the schema that are present in the API response `actual`, with their values.
 fn reported<'a>(schema: &'a Schema, actual: &'a Object) -> impl Iterator<Item = (&'a Attribute, Value)> {
     schema.attributes.iter().filter_map(|one| Some((one, one.value_type.select(actual.get(one.name)?))))
 }

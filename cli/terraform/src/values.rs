@@ -8,19 +8,22 @@ use serde_json::Value;
 use crate::failure::Failure;
 use crate::messages::DynamicValue;
 
-/// Attributes by name, or an object of the API.
+/// A JSON object: either the attributes of a Terraform resource by name, or an object of the management API.
 pub(super) type Object = serde_json::Map<String, Value>;
 
-/// The attributes of a block.
+/// The attribute values of a Terraform block, split into those that are known and those that are unknown until the
+/// apply.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Values {
     pub(super) known: Object,
-    /// Attributes with a part that is unknown until apply, as Terraform sent them.
+    /// The attributes whose value is wholly or partly unknown until the apply. They are kept as the MessagePack that
+    /// Terraform sent.
     pub(super) unknown: BTreeMap<String, Packed>,
 }
 
 impl Values {
-    /// `None` for null: the resource does not exist.
+    /// Decodes the attributes that Terraform sent. `None` if the value is null, which means that the resource does not
+    /// exist.
     pub(super) fn decode(value: Option<&DynamicValue>) -> Result<Option<Self>, Failure> {
         let Some(value) = value else { return Ok(None) };
         let attributes = match rmpv::decode::read_value(&mut value.msgpack.as_slice()) {
@@ -32,8 +35,12 @@ impl Values {
         for (name, packed) in attributes {
             let name = name.as_str().unwrap_or_default().to_owned();
             match unpack(&packed) {
-                Some(value) => drop(values.known.insert(name, value)),
-                None => drop(values.unknown.insert(name, packed)),
+                Some(value) => {
+                    values.known.insert(name, value);
+                }
+                None => {
+                    values.unknown.insert(name, packed);
+                }
             }
         }
         Ok(Some(values))
@@ -44,7 +51,7 @@ impl Values {
         encode(&Packed::Map(known.chain(self.unknown).map(|(name, value)| (name.into(), value)).collect()))
     }
 
-    /// Whether the attribute is not null.
+    /// Whether the attribute is set. A value that is unknown until the apply counts as set.
     pub(super) fn has(&self, name: &str) -> bool {
         self.unknown.contains_key(name) || !field(&self.known, name).is_null()
     }
@@ -64,7 +71,8 @@ pub(super) fn field<'a>(object: &'a Object, name: &str) -> &'a Value {
     object.get(name).unwrap_or(&Value::Null)
 }
 
-/// The ID in an attribute; 0, which no object has, if there is none.
+/// Reads the attribute `name` as an object ID. Returns 0, which is never a valid ID, if the attribute is missing or not
+/// a number.
 pub(super) fn id(object: &Object, name: &str) -> u64 {
     field(object, name).as_u64().unwrap_or_default()
 }
@@ -75,7 +83,7 @@ fn encode(packed: &Packed) -> DynamicValue {
     DynamicValue { msgpack }
 }
 
-/// `None` if a part of the value is unknown.
+/// Converts MessagePack to JSON. `None` if any part of the value is unknown until the apply.
 fn unpack(packed: &Packed) -> Option<Value> {
     Some(match packed {
         Packed::Nil => Value::Null,
@@ -96,7 +104,7 @@ fn pack(value: Value) -> Packed {
     match value {
         Value::Null => Packed::Nil,
         Value::Bool(value) => value.into(),
-        // Terraform reads numbers from text too.
+        // A number that is not a `u64` is sent as a string, which Terraform accepts for numbers too.
         Value::Number(number) => number.as_u64().map_or_else(|| number.to_string().into(), Packed::from),
         Value::String(text) => text.into(),
         Value::Array(items) => Packed::Array(items.into_iter().map(pack).collect()),

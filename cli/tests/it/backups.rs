@@ -140,7 +140,7 @@ async fn new_metadata_on_an_old_store_is_named_everywhere_until_it_takes_the_sto
     let does = |args: &[&str]| run(&world, &server, &world.admin_token(), args);
     let image = format!("{REPOSITORY}:{TAG}");
     world.pull(&server, TAG).await;
-    for args in [&["doctor"][..], &["cache", "warm", &image]] {
+    for args in [&["doctor"][..], &["image", "warm", &image]] {
         let (has_succeeded, said) = does(args);
         assert!(
             !has_succeeded && said.contains(NAMED) && said.contains("--restore") && said.contains("take-over"),
@@ -152,7 +152,7 @@ async fn new_metadata_on_an_old_store_is_named_everywhere_until_it_takes_the_sto
     assert_eq!(files(&world.data("blobs/backups")), backups);
 
     assert!(does(&["cache", "take-over"]).0);
-    assert!(does(&["cache", "warm", &image]).0);
+    assert!(does(&["image", "warm", &image]).0);
     assert!(!does(&["doctor"]).1.contains(NAMED));
     assert!(server.stop().printed.contains(NAMED), "the start has said it");
 }

@@ -1,8 +1,8 @@
 //! Shutdown: graceful after one signal, immediate after two.
 
 use reqwest::Response;
-use roadstead_loadtest::content::digest_of;
-use roadstead_loadtest::registry::{Effect, Fault, Kind};
+use roadstead_synthetic::content::digest_of;
+use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use crate::world::{LAYER_SIZE, TAG, World};
 use roadstead_testkit::{Roadstead, Signal};

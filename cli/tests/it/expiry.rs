@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use rcgen::{CertificateParams, KeyPair};
-use roadstead_loadtest::registry::{Authority, Config, Tls};
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::configuration::secret::Secret;
@@ -14,6 +13,7 @@ use roadstead_storage::ChecksumKeys;
 use roadstead_storage::cloud::ca_file::CaFile;
 use roadstead_storage::config::{Cloud, S3, S3Credentials, Service};
 use roadstead_storage::open::open_for_reading;
+use roadstead_synthetic::registry::{Authority, Config, Tls};
 
 use crate::cluster::world::Cluster;
 use crate::world::{TAG, World};

@@ -111,7 +111,9 @@ async fn everything_in_an_existing_directory_is_private() {
         assert_eq!(mode(&world.data("")), if is_first { 0o700 } else { 0o755 });
         let logged = roadstead.stop().logged;
         assert_eq!(logged.contains("run `chmod go-rwx "), !is_first, "{logged}");
-        ["", "node", "blobs", "spool", "audit"].iter().for_each(|name| open(name));
+        for name in ["", "node", "blobs", "spool", "audit"].iter() {
+            open(name);
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! TLS of the listeners for clients and for metrics, and the health check of a container.
 
 use reqwest::{Client, Method, StatusCode, Version};
-use roadstead_loadtest::registry::{Authority, Signed};
+use roadstead_synthetic::registry::{Authority, Signed};
 
 use crate::world::{TAG, World};
 use roadstead_testkit::{Roadstead, command, refused};

@@ -1,6 +1,6 @@
 //! Layers are prefetched, unless the operator disables that.
 
-use roadstead_loadtest::registry::Kind;
+use roadstead_synthetic::registry::Kind;
 
 use crate::world::{TAG, World};
 use roadstead_testkit::Roadstead;

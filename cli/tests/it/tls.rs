@@ -52,7 +52,9 @@ fn an_authority_is_not_overwritten_and_its_key_is_private() {
 
     let before = std::fs::read(&key).unwrap();
     for lost in [None, Some(&certificate)] {
-        lost.into_iter().for_each(|path| std::fs::remove_file(path).unwrap());
+        if let Some(path) = lost {
+            std::fs::remove_file(path).unwrap();
+        }
         let (code, told) = refused(command(directory.path(), &["tls", "init", "--dir", "ca"]));
         assert_eq!(code, Some(1), "{told}");
         assert!(told.contains("ca/ca.key already exists and is not overwritten"), "{told}");

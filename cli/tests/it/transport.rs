@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use roadstead_loadtest::registry::{Authority, Config, Kind, Protocol, Tls};
+use roadstead_synthetic::registry::{Authority, Config, Kind, Protocol, Tls};
 
 use crate::proxy::Proxy;
 use crate::world::{TAG, World};

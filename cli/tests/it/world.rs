@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use reqwest::{Client, Method, RequestBuilder, Response};
-use roadstead_loadtest::content::digest_of;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Config, Upstream};
+use roadstead_synthetic::content::digest_of;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Config, Upstream};
 use tempfile::TempDir;
 
 use roadstead_testkit::{Roadstead, TIMEOUT, command, http_client};

@@ -1,32 +1,34 @@
-//! Describes changes for the audit log (pure): the action and its object.
+//! Describes a configuration change for the audit log: its action and the object that it affects. Does no I/O.
 
 use roadstead_api::{FieldChange, ObjectLine, RuleChanges};
-use roadstead_base::metadata::snapshot::Snapshot;
+use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::{GroupId, RegionId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::{Effect, Rule};
 use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
 use roadstead_proto::configuration::upstream::Origin;
-use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::image::reference::with_reference;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
 
 /// A change as the audit log records it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct AuditedChange {
-    /// Such as `upstream.test`.
+    /// The name of the action, such as `upstream.test`.
     pub(super) action: &'static str,
     pub(super) object: ObjectLine,
     /// The group that the object belongs to.
     pub(super) group: Option<GroupId>,
     pub(super) related: Vec<ObjectLine>,
-    /// `None` if the settings were not compared, as after a refusal.
+    /// The old and new value of each changed field. `None` if they were not compared, for example because the change
+    /// was refused.
     pub(super) values: Option<Vec<FieldChange>>,
     pub(super) rules: Option<RuleChanges>,
-    /// Whether it may have changed who gets which images. Its record is then never summarised.
+    /// Whether the change may affect which clients get which images. The audit log never merges the record of such a
+    /// change into a summary.
     pub(super) changes_access: bool,
 }
 
-/// The kind of the object is the part of `action` before the dot.
+/// Creates the description of a change. The object's kind is taken from `action`: `upstream` for `upstream.test`.
 fn change(action: &'static str, id: Option<u64>, name: Option<&str>, group: Option<GroupId>) -> AuditedChange {
     let kind = action.split_once('.').map_or(action, |(kind, _)| kind);
     let object = ObjectLine { kind: kind.to_owned(), id, name: name.map(str::to_owned) };
@@ -41,7 +43,8 @@ pub(super) fn tried(group: GroupId, stored: Option<(UpstreamId, &str)>, at: &Ori
     AuditedChange { values: Some(vec![target]), ..change("upstream.test", Some(id.0), Some(name), Some(group)) }
 }
 
-/// Each rule has its message: a change may concern only that, and the rule may be gone in a week.
+/// Lists the rules that a change adds and removes, as text for the audit log. Each text includes the message that the
+/// rule shows to clients, because a change may alter only that message, and the rule may be gone when the log is read.
 pub(super) fn rule_changes(before: &[Rule], after: &[Rule]) -> Option<RuleChanges> {
     let only_warns = |rule: &Rule| rule.effect == Effect::Warn;
     RuleChanges::between(before, after, only_warns, |rule| {
@@ -50,11 +53,6 @@ pub(super) fn rule_changes(before: &[Rule], after: &[Rule]) -> Option<RuleChange
         let message: Vec<String> = rule.reason.iter().map(ToString::to_string).chain(advice).collect();
         if message.is_empty() { rule.to_string() } else { format!("{rule} ({})", message.join("; ")) }
     })
-}
-
-/// The name of a cache entry in a record.
-pub(super) fn entry_name(repository: &RepositoryName, reference: &Reference) -> String {
-    format!("{repository}{}{reference}", if reference.tag().is_some() { ':' } else { '@' })
 }
 
 pub(super) fn taken_over(region: &RegionId) -> AuditedChange {
@@ -74,7 +72,8 @@ fn created_id(outcome: &Outcome) -> Option<u64> {
     }
 }
 
-/// Describes a change. `snapshot` is the one before the change, which still has the names of deleted objects.
+/// Describes a command for the audit log. `snapshot` is the configuration before the change, so it still has the names
+/// of deleted objects.
 pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: &Snapshot) -> AuditedChange {
     let registry = |action, id: RegistryId| {
         let row = snapshot.registries.get(&id).map(|view| &view.registry);
@@ -119,7 +118,7 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
         Command::MoveLink { id, .. } => change("link.move", Some(id.0), None, None),
         Command::Unlink(id) => change("link.delete", Some(id.0), None, None),
         Command::PurgeEntry(entry) => {
-            let name = entry_name(&entry.repository, &entry.reference);
+            let name = with_reference(entry.repository.as_str(), &entry.reference.to_string());
             change("cache_entry.delete", None, Some(&name), find_upstream(entry.upstream).map(|row| row.group))
         }
         Command::CreateToken(create) => change("token.create", created, Some(create.name.as_str()), Some(create.group)),

@@ -1,7 +1,8 @@
-//! Finds the names and the old and new values for the audit record of a change (pure).
+//! Finds the names and the old and new values for the audit record of a change. Does no I/O.
 //!
-//! They come from the configuration before and after the change, which has no secret in the clear. If an admin or another gateway
-//! changes the same object at the same moment, each record may show the values of the other change.
+//! The values come from the configuration before and after the change, which contains no unencrypted secret. If an
+//! admin or another gateway changes the same object at the same moment, each record may show the values of the other
+//! change.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +21,8 @@ use crate::audited_changes::{AuditedChange, rule_changes};
 /// Longest value in a record, in characters.
 const VALUE_MAX: usize = limits::DESCRIPTION_MAX;
 
-/// The settings of registries and upstreams that do not decide who gets which images. Every other one counts as access.
+/// The settings of registries and upstreams that do not affect which clients get which images. The audit log marks a
+/// change of any other setting as affecting access.
 const NO_ACCESS_FIELDS: [&str; 9] = [
     "description",
     "cache_validity_hours",
@@ -33,7 +35,8 @@ const NO_ACCESS_FIELDS: [&str; 9] = [
     "warm_up_every_hours",
 ];
 
-/// Whether a command can change access. [`complete`] decides by the values, if they are known.
+/// Whether a command of this kind can affect which clients get which images. [`complete`] refines the result if the old
+/// and new values are known.
 pub(super) fn may_change_access(command: &Command) -> bool {
     !matches!(
         command,
@@ -46,7 +49,7 @@ pub(super) fn may_change_access(command: &Command) -> bool {
     )
 }
 
-/// Adds names and values to a change. `after` is `None` if it was refused.
+/// Adds names and the old and new values to `change`. `after` is `None` if the change failed or was refused.
 pub(super) fn complete(
     change: &mut AuditedChange,
     command: &Command,
@@ -58,14 +61,16 @@ pub(super) fn complete(
     let new = after.and_then(|after| settings(change, after)).unwrap_or_default();
     let name = old["name"].as_str().or(new["name"].as_str()).map(str::to_owned);
     change.object.name = change.object.name.take().or(name);
-    // A claim rule that moves shows the settings of two groups, so only admins may read its record.
+    // If a sign-in rule moves to another group, its audit record shows settings of both groups. The record is therefore
+    // assigned to no group, so that only admins can read it.
     if old["group"].is_string() && new["group"].is_string() && old["group"] != new["group"] {
         change.group = None;
     }
     change.values =
         after.map(|after| differences(&old, &new).into_iter().chain(password(&change.object, before, after)).collect());
 
-    // An update of a registry or an upstream. Its rules may have changed since the handler has read them.
+    // For a registry or an upstream, the added and removed rules are computed again from the stored configuration.
+    // Another client may have changed the rules after the request handler read them.
     if let Some(values) = &change.values
         && let Some(mut old) = rules(&change.object, before)
         && let Some(mut new) = after.and_then(|after| rules(&change.object, after))
@@ -82,8 +87,8 @@ pub(super) fn complete(
 fn rules(object: &ObjectLine, all: &Configuration) -> Option<Vec<Rule>> {
     let id = object.id?;
     match object.kind.as_str() {
-        "registry" => Some(find_registry(all, id)?.rules.to_vec()),
-        "upstream" => Some(all.upstreams.iter().find(|one| one.id.0 == id)?.settings.rules.as_slice().to_vec()),
+        "registry" => Some(all.registry(RegistryId(id))?.rules.to_vec()),
+        "upstream" => Some(all.upstream(UpstreamId(id))?.settings.rules.as_slice().to_vec()),
         _ => None,
     }
 }
@@ -97,24 +102,20 @@ fn related(command: &Command, all: &Configuration) -> Option<Vec<ObjectLine>> {
         }
         _ => return None,
     };
-    let registry = find_registry(all, registry.0)?;
+    let registry = all.registry(registry)?;
     let object = |kind: &str, id, name| ObjectLine { kind: kind.to_owned(), id: Some(id), name };
     let upstream = upstream.map(|id| object("upstream", id.0, upstream_name(all, registry, id)));
     Some(upstream.into_iter().chain([object("registry", registry.id.0, Some(registry.name.clone()))]).collect())
-}
-
-fn find_registry(all: &Configuration, id: u64) -> Option<&Registry> {
-    all.registries.iter().find(|registry| registry.id == RegistryId(id))
 }
 
 pub(super) fn group_path(all: &Configuration, id: GroupId) -> Option<&str> {
     all.groups.iter().find(|group| group.id == id).map(|group| group.path.as_str())
 }
 
-/// An upstream that another group shares with the registry has that group before its name. A name that is not unique has the ID
-/// after it.
+/// The name of an upstream in an audit record. It is `group/name` if the upstream belongs to another group than the
+/// registry. If the name is not unique in its group, the ID is appended.
 fn upstream_name(all: &Configuration, registry: &Registry, id: UpstreamId) -> Option<String> {
-    let upstream = all.upstreams.iter().find(|upstream| upstream.id == id)?;
+    let upstream = all.upstream(id)?;
     let mut name = upstream.settings.name.clone();
     if all.upstreams.iter().any(|other| other.id != id && other.group == upstream.group && other.settings.name == name)
     {
@@ -124,22 +125,22 @@ fn upstream_name(all: &Configuration, registry: &Registry, id: UpstreamId) -> Op
 }
 
 fn lookup_order(all: &Configuration, registry: &Registry) -> Vec<String> {
-    let links = all.links.iter().filter(|link| link.registry == registry.id);
-    links.filter_map(|link| upstream_name(all, registry, link.upstream)).collect()
+    all.links_of(registry.id).filter_map(|link| upstream_name(all, registry, link.upstream)).collect()
 }
 
 fn texts(items: &[impl ToString]) -> Value {
     items.iter().map(ToString::to_string).collect()
 }
 
-/// The settings of the changed object by their names in the API. `None` if it does not exist, or has none.
+/// The settings of the changed object, keyed by their names in the API. `None` if the object does not exist or has no
+/// settings.
 fn settings(change: &AuditedChange, all: &Configuration) -> Option<Value> {
     let id = change.object.id;
     Some(match change.object.kind.as_str() {
         "group" => json!({ "name": group_path(all, GroupId(id?)) }),
-        "link" => json!({ "upstreams": lookup_order(all, find_registry(all, change.related.last()?.id?)?) }),
-        "registry" => registry_settings(all, find_registry(all, id?)?),
-        "upstream" => upstream_settings(&all.upstreams.iter().find(|upstream| Some(upstream.id.0) == id)?.into()),
+        "link" => json!({ "upstreams": lookup_order(all, all.registry(RegistryId(change.related.last()?.id?))?) }),
+        "registry" => registry_settings(all, all.registry(RegistryId(id?))?),
+        "upstream" => upstream_settings(&all.upstream(UpstreamId(id?))?.into()),
         "token" => {
             let token = api::Token::new(all.tokens.iter().find(|token| Some(token.id.0) == id)?, None);
             let group = group_path(all, GroupId(token.group_id));
@@ -204,7 +205,7 @@ fn upstream_settings(upstream: &api::FullUpstream) -> Value {
     settings
 }
 
-/// A long user name loses its middle: it may be an access token that was typed into the wrong field.
+/// Removes the middle of a long user name, because it may be an access token that was typed into the wrong field.
 fn without_middle(name: &str) -> String {
     const WHOLE_UP_TO: usize = 24;
     const END: usize = 6;
@@ -214,17 +215,18 @@ fn without_middle(name: &str) -> String {
     }
 }
 
-/// Only the pair of user name and password can be compared, so the password of another user counts as another one.
+/// Reports a change of an upstream's password, without its value. Credentials can only be compared as a pair of user
+/// name and password, so a new user name is also reported as a new password.
 fn password(object: &ObjectLine, before: &Configuration, after: &Configuration) -> Option<FieldChange> {
     let id = UpstreamId(object.id.filter(|_| object.kind == "upstream")?);
-    let [old, new] = [before, after]
-        .map(|all| all.upstreams.iter().find(|upstream| upstream.id == id)?.settings.credentials.as_ref());
+    let [old, new] = [before, after].map(|all| all.upstream(id)?.settings.credentials.as_ref());
     let is_same = old.zip(new).map_or(old == new, |(old, new)| old.is_same_pair(new));
     let [old, new] = [old, new].map(|credentials| credentials.map(|_| HIDDEN.to_owned()));
     (!is_same).then(|| FieldChange { field: "password".to_owned(), old, new })
 }
 
-/// A created or deleted object is null on one side. Its name and its switches that are off are left out.
+/// Lists the fields that differ between two JSON objects. `old` is null for a created object, and `new` is null for a
+/// deleted one. In these two cases, the field `name` and all fields that are `false` are left out.
 fn differences(old: &Value, new: &Value) -> Vec<FieldChange> {
     let is_whole = old.is_null() || new.is_null();
     let fields: BTreeSet<&String> =
@@ -242,7 +244,7 @@ fn differences(old: &Value, new: &Value) -> Vec<FieldChange> {
     fields.into_iter().filter_map(difference).collect()
 }
 
-/// Of a list that is too long, the text has the items that the `other` one lacks.
+/// Formats `value` for an audit record. If a list is too long, only its items that are not in `other` are shown.
 fn text(value: &Value, other: &Value) -> Option<String> {
     let text = match (value, other) {
         (Value::Null, _) => return None,
@@ -257,7 +259,7 @@ fn text(value: &Value, other: &Value) -> Option<String> {
     (!text.is_empty()).then(|| cut(&text))
 }
 
-/// A text as a record may have it.
+/// Truncates a text to the maximum length of a value in an audit record.
 pub(super) fn cut(text: &str) -> String {
     text.chars().take(VALUE_MAX).chain(text.chars().nth(VALUE_MAX).map(|_| '…')).collect()
 }

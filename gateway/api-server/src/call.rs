@@ -1,4 +1,4 @@
-//! The call that a handler receives: the caller, the parameters, and the operations that handlers share.
+//! Defines `Call`, the context that every API handler receives: the caller, the parameters, and shared helper methods.
 
 use std::ops::Deref;
 use std::sync::atomic::Ordering;
@@ -7,7 +7,8 @@ use std::sync::{Arc, OnceLock};
 use http::Uri;
 use roadstead_access::authentication::AuthenticatedPrincipal;
 use roadstead_api::{self as api, GroupName, PrincipalLine, RuleChanges, Time};
-use roadstead_base::metadata::snapshot::Snapshot;
+use roadstead_metadata::snapshot::Snapshot;
+use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::registry::{Group, GroupId, Registry, RegistryId, UpstreamId};
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::configuration::upstream::Upstream;
@@ -31,6 +32,7 @@ use crate::pagination::{ListExtent, PageParams};
 use crate::reply::Reply;
 use crate::services::{
     AccessServices, Common, DiagnosisServices, MaintenanceServices, ReportServices, Services, SettingsServices,
+    newest_available,
 };
 
 const NO_ROOM_FOR_RECORDS: &str = "the group has made too many changes today, and the audit log has no room for more: ask an admin, or try again after midnight UTC";
@@ -44,12 +46,12 @@ pub(super) struct Call {
     pub(super) id: Value,
     /// The requested page of a list.
     pub(super) page: PageParams,
-    /// The names of the parameters in the query and body, for the audit log. Their values may be secret.
+    /// The names of the parameters in the query and body, for the audit log. The values are not kept, because they may
+    /// be secret.
     pub(super) fields: Vec<String>,
     /// The URL at which clients reach this gateway.
     pub(super) base: String,
     pub(super) uri: Uri,
-    pub(super) accepts: Option<http::HeaderValue>,
     /// The role that the endpoint requires.
     pub(super) role: Role,
     pub(super) request: http::HeaderValue,
@@ -57,7 +59,7 @@ pub(super) struct Call {
     pub(super) about: OnceLock<GroupId>,
 }
 
-/// A call with the services of its subject.
+/// An API call, together with the services `S` that its handler needs (for example those for reports).
 pub(super) struct CallWith<S> {
     call: Call,
     pub(super) services: Arc<S>,
@@ -108,8 +110,18 @@ calls! {
     MaintenanceCall = MaintenanceServices, maintenance;
 }
 
+#[derive(Default)]
+pub(super) struct ChangeOptions {
+    /// The rules that the change adds and removes, for the audit log.
+    pub(super) rules: Option<RuleChanges>,
+    /// An admin's confirmation that the change may let anonymous clients pull from an upstream of another group. It is
+    /// ignored for other roles.
+    pub(super) open_shared_upstreams: bool,
+}
+
 impl Call {
-    /// Returns when work for this call has to end: the gateway drains, or the caller has lost the rights that it had.
+    /// Completes when long-running work for this call must stop: the gateway is shutting down, or the caller has lost
+    /// its role or group.
     pub(super) fn until_end(&self) -> impl Future<Output = ()> + Send + use<> {
         let common = Arc::clone(&self.common);
         let caller = self.caller.clone();
@@ -129,55 +141,35 @@ impl Call {
         Ok(self.common.configuration().await?)
     }
 
-    /// Applies a change and records it in the audit log. Returns the configuration after the change.
+    /// Applies a configuration change and records it in the audit log. Returns its outcome and the new configuration.
     pub(super) async fn change(&self, command: Command) -> Result<(Outcome, Configuration), ApiError> {
-        self.change_openly(command, false).await
+        self.change_with(command, ChangeOptions::default()).await
     }
 
-    /// The same. If an admin requests it, the change may let clients without a token pull from an upstream of another group.
-    pub(super) async fn change_openly(
+    pub(super) async fn change_with(
         &self,
         command: Command,
-        open_shared_upstreams: bool,
-    ) -> Result<(Outcome, Configuration), ApiError> {
-        self.propose(command, open_shared_upstreams, None).await
-    }
-
-    /// The same for a change whose record names the rules that it adds and removes.
-    pub(super) async fn change_rules(
-        &self,
-        command: Command,
-        rules: Option<RuleChanges>,
-    ) -> Result<(Outcome, Configuration), ApiError> {
-        self.propose(command, false, rules).await
-    }
-
-    /// Both at once.
-    pub(super) async fn propose(
-        &self,
-        command: Command,
-        open_shared_upstreams: bool,
-        rules: Option<RuleChanges>,
+        options: ChangeOptions,
     ) -> Result<(Outcome, Configuration), ApiError> {
         let mut turn = None;
         if let Some(group) = self.limited_group() {
             turn = Some(self.common.change_turns.take(&group).await);
-            if may_change_access(&command) && !self.common.audit.has_room_for_change(group, rules.is_some()) {
+            if may_change_access(&command) && !self.common.audit.has_room_for_change(group, options.rules.is_some()) {
                 let attempt = described(&command, None, &self.common.snapshots.current());
                 self.record(attempt, NO_ROOM_FOR_RECORDS.to_owned()).await;
                 return Err(ApiError::field("base", NO_ROOM_FOR_RECORDS));
             }
         }
-        // In its own task, so that the change is recorded even if the client disconnects.
+        // The change runs in its own task, so that it is recorded even if the client disconnects.
         let call = self.clone();
         let task = tokio::spawn(async move {
             let _turn = turn;
-            call.apply_and_record(command, open_shared_upstreams, rules).await
+            call.apply_and_record(command, options).await
         });
-        task.await.map_err(|error| ApiError::Internal(error.to_string()))?
+        task.await.map_err(ApiError::internal)?
     }
 
-    /// The group whose limits apply to the changes of the caller. Admins have none.
+    /// The group whose limits apply to the caller's changes. `None` for admins, who are not limited.
     fn limited_group(&self) -> Option<GroupId> {
         (self.caller.role != Role::Admin).then_some(self.caller.group)
     }
@@ -185,12 +177,12 @@ impl Call {
     async fn apply_and_record(
         &self,
         command: Command,
-        open_shared_upstreams: bool,
-        rules: Option<RuleChanges>,
+        ChangeOptions { rules, open_shared_upstreams }: ChangeOptions,
     ) -> Result<(Outcome, Configuration), ApiError> {
         let principal = self.caller.name();
         let snapshot = self.common.snapshots.current();
-        // Handlers have just read the configuration, and the reads of a gateway never go back in time.
+        // A local read, without the raft leader, is recent enough here. The handler has just read the configuration,
+        // and a gateway never reads an older state than it has already seen.
         let before = match command {
             Command::PurgeEntry(_) => None,
             _ => self.common.meta.configuration(Consistency::Local).await.ok(),
@@ -209,7 +201,7 @@ impl Call {
         let changes_access = may_be_applied && may_change_access(&command);
         let mut change =
             AuditedChange { rules, changes_access, ..described(&command, applied.as_ref().ok(), &snapshot) };
-        info!(request = ?self.request, principal.kind, principal.name, path = self.uri.path(), ok = applied.is_ok(), "change");
+        info!(request = ?self.request, principal.kind = principal.kind.label(), principal.name, path = self.uri.path(), ok = applied.is_ok(), "change");
         let result = match applied {
             Ok(outcome) => self.common.after_a_change().await.map(|after| (outcome, after)),
             Err(error) => Err(error),
@@ -221,7 +213,17 @@ impl Call {
         result.map_err(|error| with_names(error, &snapshot))
     }
 
-    /// Checks `if_updated_at` before `command` is proposed, and records a conflict as a refused change.
+    /// Deletes a cache entry. Returns whether it existed.
+    pub(super) async fn purge_entry(&self, entry: EntryRef) -> Result<bool, ApiError> {
+        if newest_available(|read| self.common.meta.entry(&entry, read)).await?.is_none() {
+            return Ok(false);
+        }
+        self.change(Command::PurgeEntry(entry)).await?;
+        Ok(true)
+    }
+
+    /// Fails if the object's `updated_at` differs from the time that the client expects (its parameter
+    /// `if_updated_at`). The audit log then records `command` as refused.
     pub(super) async fn refuse_if_changed(
         &self,
         command: &Command,
@@ -286,7 +288,8 @@ impl Call {
 
     /// Checks that the caller can see the group (else 404) and has the role that the endpoint requires (else 403).
     pub(super) fn authorise(&self, group: GroupId) -> Result<(), ApiError> {
-        // The first group is kept: it is that of the object that a call changes.
+        // Remembers the group for the audit record. Only the first group that a call checks is kept, because that is
+        // the group of the changed object.
         let _ = self.about.set(group);
         if !self.caller.can_see(group) {
             Err(ApiError::NotFound)
@@ -297,12 +300,7 @@ impl Call {
         }
     }
 
-    /// Checks that the caller is an admin. For objects that belong to no group.
-    pub(super) fn authorise_admin(&self) -> Result<(), ApiError> {
-        if self.caller.role == Role::Admin { Ok(()) } else { Err(ApiError::Forbidden) }
-    }
-
-    /// The number of the object in the path.
+    /// The numeric ID in the path.
     pub(super) fn id(&self) -> u64 {
         self.id.as_u64().unwrap_or_default()
     }
@@ -320,21 +318,30 @@ impl Call {
 
     /// The registry with this number, if the caller is authorised for it.
     pub(super) fn registry(&self, configuration: &Configuration, id: u64) -> Result<Registry, ApiError> {
-        let found = configuration.registries.iter().find(|registry| registry.id == RegistryId(id));
-        let registry = found.ok_or(ApiError::NotFound)?;
+        let registry = configuration.registry(RegistryId(id)).ok_or(ApiError::NotFound)?;
         self.authorise(registry.group)?;
         Ok(registry.clone())
     }
 
     /// The upstream with this number, if the caller is authorised for it.
     pub(super) fn upstream(&self, configuration: &Configuration, id: u64) -> Result<Upstream, ApiError> {
-        let found = configuration.upstreams.iter().find(|upstream| upstream.id == UpstreamId(id));
-        let upstream = found.ok_or(ApiError::NotFound)?;
+        let upstream = configuration.upstream(UpstreamId(id)).ok_or(ApiError::NotFound)?;
         self.authorise(upstream.group)?;
         Ok(upstream.clone())
     }
 
-    /// An upstream that the caller may see because a registry of its group uses it. Only the upstream's own group sees its user name.
+    /// The registry in the path, if the caller is authorised for it.
+    pub(super) async fn registry_in_path(&self) -> Result<Registry, ApiError> {
+        self.registry(&self.configuration().await?, self.id())
+    }
+
+    /// The upstream in the path, if the caller is authorised for it.
+    pub(super) async fn upstream_in_path(&self) -> Result<Upstream, ApiError> {
+        self.upstream(&self.configuration().await?, self.id())
+    }
+
+    /// The API form of an upstream that the caller's group owns or uses. The user name is removed if the upstream
+    /// belongs to a group that the caller cannot see.
     pub(super) fn shown_upstream(&self, upstream: &Upstream) -> api::Upstream {
         let shown = api::Upstream::from(upstream);
         if self.caller.can_see(upstream.group) { shown } else { api::Upstream { username: None, ..shown } }
@@ -347,17 +354,12 @@ impl Call {
         render: impl Fn(T) -> B,
     ) -> Result<Reply, ApiError> {
         let (entries, extent) = self.page.cut(all, render);
-        self.paged(self.page, &entries, extent)
+        self.paged(&entries, extent)
     }
 
     /// Answers with one page of a list.
-    pub(super) fn paged<T: Serialize>(
-        &self,
-        page: PageParams,
-        entries: &[T],
-        extent: ListExtent,
-    ) -> Result<Reply, ApiError> {
-        Ok(Reply::json(&entries)?.with(page.headers(extent, &self.base, &self.uri)))
+    pub(super) fn paged(&self, body: &impl Serialize, extent: ListExtent) -> Result<Reply, ApiError> {
+        Ok(Reply::json(body)?.with(self.page.headers(extent, &self.base, &self.uri)))
     }
 }
 
@@ -374,7 +376,8 @@ pub(super) fn find_group<'a>(configuration: &'a Configuration, name: &GroupName)
     configuration.groups.iter().find(|group| name.is(group)).ok_or(ApiError::NotFound)
 }
 
-/// Replaces the number of a shared upstream in a refusal by its name. The caller's registry uses it, or an admin is adding it.
+/// If the error is about an upstream that another group shares, replaces the upstream's ID in the message with its
+/// name. This reveals nothing new: either the caller's registry uses that upstream, or the caller is an admin.
 fn with_names(error: MetaError, snapshot: &Snapshot) -> ApiError {
     if let MetaError::Refused(refusal @ Refusal::OpensSharedUpstream(id)) = &error
         && let Some(view) = snapshot.upstream(*id)

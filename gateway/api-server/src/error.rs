@@ -1,4 +1,4 @@
-//! Renders errors with the status and body of the contract. All errors of the management API are rendered here.
+//! Renders all errors of the management API, with the statuses and bodies that GitLab's API uses.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -9,6 +9,7 @@ use roadstead_base::http_server::request_body::BodyError;
 use roadstead_proto::error::ErrorCode;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaError;
+use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use serde_json::{Value, json};
 use tracing::warn;
@@ -20,13 +21,14 @@ pub(super) enum ApiError {
     Unauthorized,
     /// The caller's role is too low.
     Forbidden,
-    /// The object does not exist, or belongs to another group. The two must look alike.
+    /// The object does not exist, or belongs to another group. Both cases get the same response, so that callers learn
+    /// nothing about other groups.
     NotFound,
     /// The path exists, but not for this method. Holds the allowed methods.
     Method(String),
     /// A parameter is missing or malformed. The text names it.
     Malformed(String),
-    /// The domain model refuses the value of a field.
+    /// A field has a value that fails validation.
     Refused {
         field: &'static str,
         reason: String,
@@ -39,16 +41,8 @@ pub(super) enum ApiError {
     /// The body is neither JSON nor a form.
     MediaType,
     Meta(MetaError),
-    /// The identity provider is unreachable.
-    Identity,
-    /// The metadata has been unreachable for so long that a revoked token could still be accepted.
-    CutOff,
-    /// The store of the audit log does not answer.
-    Audit,
-    /// The object store does not answer.
-    Store,
-    /// Too many concurrent queries of the audit log.
-    Busy,
+    /// A service that the call needs is unreachable or busy. The text is for the caller.
+    Unavailable(&'static str),
     /// An internal error. The text is for the log.
     Internal(String),
 }
@@ -64,6 +58,15 @@ impl ApiError {
 
     pub(super) fn unknown(name: &str) -> Self {
         Self::Malformed(format!("{name} is unknown"))
+    }
+
+    pub(super) fn internal(error: impl ToString) -> Self {
+        Self::Internal(error.to_string())
+    }
+
+    /// Creates the internal error for a metadata command that returned the wrong kind of outcome.
+    pub(super) fn unexpected(outcome: &Outcome) -> Self {
+        Self::Internal(format!("unexpected outcome {outcome:?}"))
     }
 
     pub(super) fn field(field: &'static str, reason: impl ToString) -> Self {
@@ -124,6 +127,10 @@ fn message(status: StatusCode, text: impl std::fmt::Display) -> (StatusCode, Val
     (status, json!({ "message": format!("{} {text}", status.as_u16()) }))
 }
 
+fn unavailable(cause: &str) -> (StatusCode, Value) {
+    message(StatusCode::SERVICE_UNAVAILABLE, format_args!("Service Unavailable: {cause}"))
+}
+
 fn malformed(text: &str) -> (StatusCode, Value) {
     (StatusCode::BAD_REQUEST, json!({ "error": text }))
 }
@@ -142,39 +149,17 @@ fn rendering(error: &ApiError) -> (StatusCode, Value) {
             message(StatusCode::PAYLOAD_TOO_LARGE, format_args!("Body longer than {} bytes", limits::API_BODY_MAX))
         }
         ApiError::Body(BodyError::Broken) => malformed("the body is incomplete"),
-        ApiError::Body(BodyError::Busy) => {
-            message(StatusCode::SERVICE_UNAVAILABLE, "Service Unavailable: too many requests are running")
-        }
+        ApiError::Body(BodyError::Busy) => unavailable("too many requests are running"),
         ApiError::MediaType => message(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
             "Unsupported Media Type: send application/json, application/x-www-form-urlencoded or multipart/form-data",
         ),
-        ApiError::Identity => message(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "Service Unavailable: the CI system that issued this token is unreachable, so the token cannot be verified",
-        ),
-        ApiError::CutOff => message(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "Service Unavailable: this gateway has been disconnected from the metadata nodes for too long to verify a token",
-        ),
-        ApiError::Audit => message(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "Service Unavailable: the store of the audit log is unreachable; try again later",
-        ),
-        ApiError::Store => message(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "Service Unavailable: the object store is unreachable; try again later",
-        ),
-        ApiError::Busy => message(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "Service Unavailable: your group has too many running queries of the audit log; try again in a moment",
-        ),
+        ApiError::Unavailable(cause) => unavailable(cause),
         ApiError::Meta(error) => {
             warn!(%error, "a management request failed: no answer from the metadata");
             match error.code() {
-                ErrorCode::Unavailable | ErrorCode::NotLeader => message(
-                    StatusCode::SERVICE_UNAVAILABLE,
-                    "Service Unavailable: the metadata nodes are unavailable or have a full disk; a change may or may not have been made",
+                ErrorCode::Unavailable | ErrorCode::NotLeader => unavailable(
+                    "the metadata nodes are unavailable or have a full disk; a change may or may not have been made",
                 ),
                 _ => {
                     message(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error: the gateway's log has the cause")

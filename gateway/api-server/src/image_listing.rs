@@ -1,4 +1,5 @@
-//! All cached images of a group with their sizes and pulls. Counting them reads every stored object, so the result is kept.
+//! All cached images of a group with their sizes and pulls. Building the listing reads the record of every stored
+//! object, so the result is cached.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -12,10 +13,10 @@ use roadstead_proto::time::Timestamp;
 use crate::adoption::weeks::AccountPulls;
 use roadstead_proto::records::statistics::team;
 
-/// Most images of one listing, and most manifests that it finds by digest.
+/// The maximum number of images in one listing. `MANIFESTS_MAX` limits the listing's index for the search by digest.
 const IMAGES_MAX: usize = 100_000;
 const MANIFESTS_MAX: usize = 200_000;
-/// Most counts by tag and by team of one listing.
+/// Maximum number of per-tag and per-team pull counts in one listing.
 const PULL_ROWS_MAX: usize = 200_000;
 
 /// A repository of an upstream.
@@ -26,11 +27,12 @@ pub(super) struct ListedImage {
     pub(super) bytes: u64,
     pub(super) shared_bytes: u64,
     pub(super) pulls: u64,
-    /// Of its manifests, or of its layers if it has none: other images may use the same layers.
+    /// Whether the time comes from a manifest, and the time at which the image was last used. The use of layers counts
+    /// only if no manifest is stored, because other images may share the layers.
     last_used: (bool, Timestamp),
     pub(super) is_hardened: bool,
     pub(super) is_replaceable: bool,
-    /// When its last pull failed, unless it was used since.
+    /// When a pull of the image last failed. `None` if none failed, or if the image has been used since.
     pub(super) failed_at: Option<Timestamp>,
 }
 
@@ -44,26 +46,28 @@ impl ListedImage {
 pub(super) struct ImagePulls {
     pub(super) tags: BTreeMap<Tag, u64>,
     pub(super) teams: BTreeMap<String, u64>,
-    /// The hardened image for a tag, as `[host/]repository:tag`.
+    /// Maps each pulled tag to the hardened image that could replace it, written as `[host/]repository:tag`.
     pub(super) counterparts: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Default)]
 pub struct ImageListing {
     pub(super) images: BTreeMap<ImageKey, ListedImage>,
-    /// Also of images that are not stored, or that come from upstreams of other groups.
+    /// The pull counts. They include images that are not stored, and images from upstreams of other groups.
     pub(super) pulls: HashMap<ImageKey, ImagePulls>,
-    /// Ordered by digest, as the objects are read.
+    /// The index for the search by digest. It is sorted, because the stored objects are read in the order of their
+    /// digests.
     manifests: Vec<(Digest, ImageKey)>,
     pull_rows: usize,
     pub(super) bytes: u64,
     pub(super) is_cut: bool,
-    /// The objects and rows of usage that were added, listed or not.
+    /// How many stored objects and statistics rows were processed, including those that do not appear in the listing.
     pub(super) rows_read: usize,
 }
 
 impl ImageListing {
-    /// `hardened` has the listed upstreams, and whether each is hardened.
+    /// Adds a stored blob or manifest to the images that use it. Only upstreams that are keys of `hardened` are listed.
+    /// Each value says whether that upstream serves hardened images.
     pub(super) fn add_object(&mut self, object: &ReferencedObject, hardened: &HashMap<UpstreamId, bool>) {
         self.rows_read += 1;
         let size = object.stored.size;
@@ -88,7 +92,7 @@ impl ImageListing {
         }
     }
 
-    /// To be called after all objects were added.
+    /// Adds the pulls of one account to their image. Must be called after all stored objects were added.
     pub(super) fn add_pulls(&mut self, AccountPulls { image, account, counts, .. }: &AccountPulls) {
         self.rows_read += 1;
         let key = (image.repository.clone(), image.upstream);
@@ -118,7 +122,7 @@ impl ImageListing {
         }
     }
 
-    /// To be called after all pulls were added.
+    /// Marks an image as failing, unless it was used after the failure. Must be called after all pulls were added.
     pub(super) fn add_failure(&mut self, key: &ImageKey, at: Timestamp) {
         if let Some(listed) = self.images.get_mut(key).filter(|listed| listed.last_used() <= at) {
             listed.failed_at = listed.failed_at.max(Some(at));
@@ -137,7 +141,8 @@ impl ImageListing {
         matching.iter().map(|(digest, key)| (key, *digest)).collect()
     }
 
-    /// A repository whose name, or the last part of it, differs from `text` by one typing error.
+    /// Finds a repository for a "did you mean" hint. Its name, or the last segment of its name, differs from `text` by
+    /// at most one typing error.
     pub(super) fn similar(&self, text: &str) -> Option<&RepositoryName> {
         self.images.keys().map(|(name, _)| name).find(|name| {
             let mut spellings = name.as_str().rsplit('/').take(1).chain([name.as_str()]);

@@ -1,8 +1,10 @@
-//! The server of the management API. The endpoints, the role that each requires, and the JSON types are in `roadstead_api`.
+//! The server of the management API. The endpoints, the role that each requires, and the JSON types are in
+//! `roadstead_api`.
 //!
-//! The router checks a request in this order: the credentials (401), the form of the parameters (400), whether the object exists
-//! for the caller (404), the role of the caller (403), and last the values (400). A handler turns a valid change into a command for
-//! the metadata, which checks unique names and conflicts.
+//! The router checks a request in this order: the credentials (401), the form of the parameters (400), whether the
+//! object exists for the caller (404), the role of the caller (403), and last the values (400). An endpoint for admins
+//! checks the role before it looks for the object. A handler turns a valid change into a command for the metadata
+//! store, which checks for duplicate names and conflicts.
 
 pub mod adoption;
 mod audited_changes;
@@ -18,6 +20,7 @@ mod progress;
 mod reply;
 pub mod report_cache;
 mod router;
+mod rule_trial;
 pub mod services;
 mod v1;
 pub mod v4;
@@ -35,7 +38,7 @@ use self::router::Route;
 pub use self::v4::upstreams::has_own_secret;
 
 fn routes() -> Vec<Route> {
-    [v4::routes(), v1::routes()].into_iter().flatten().collect()
+    [v4::routes(), v1::routes()].concat()
 }
 
 /// All endpoints that have a handler.

@@ -133,7 +133,7 @@ fn body(fields: Vec<Parameter>, unknown: UnknownKeys) -> Value {
     })
 }
 
-/// Every possible status, with its body.
+/// Builds an endpoint's OpenAPI `responses` object: each status that it can return, with the schema of the body.
 fn responses(endpoint: &Operation, answers: &mut SchemaGenerator) -> Value {
     let mut responses = Map::new();
     let mut put = |status: StatusCode, answer: Value| responses.insert(status.as_str().to_owned(), answer);
@@ -166,7 +166,7 @@ fn responses(endpoint: &Operation, answers: &mut SchemaGenerator) -> Value {
         put(StatusCode::PAYLOAD_TOO_LARGE, message("The body is too long"));
         put(StatusCode::UNSUPPORTED_MEDIA_TYPE, message("The body is neither JSON nor a form"));
     }
-    // The HTTP server answers these itself, without a body.
+    // The HTTP server sends 414 and 431 before any handler runs, so these responses have no body.
     put(StatusCode::URI_TOO_LONG, json!({ "description": "The URL is longer than 64 KiB" }));
     put(
         StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
@@ -198,7 +198,7 @@ mod tests {
     use super::*;
     use crate::endpoints;
 
-    /// The contract's table: methods and paths below `/api/v4`.
+    /// The endpoints of GitLab's container virtual registry API: method, path below `/api/v4`, and success status.
     const CONTRACT: [(&str, &str, u16); 24] = [
         ("get", "/groups/{id}/-/virtual_registries/container/registries", 200),
         ("post", "/groups/{id}/-/virtual_registries/container/registries", 201),

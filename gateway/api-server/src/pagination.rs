@@ -1,24 +1,24 @@
-//! Pages of lists, and their headers (management contract, "Pagination").
+//! Pagination of lists, with the parameters and headers of GitLab's API.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use roadstead_api::endpoints::PageFields;
 use roadstead_proto::limits;
 
-/// Entries per page by default (management contract).
+/// The default number of entries per page, as in GitLab's API.
 const PER_PAGE_DEFAULT: u64 = 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct PageParams {
-    /// From 1.
+    /// The page number, starting at 1.
     pub(super) page: u64,
     pub(super) per_page: u64,
 }
 
-/// The extent of the whole list.
+/// What is known about the length of the whole list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ListExtent {
     pub(super) has_next: bool,
-    /// `None` if the entries were not counted.
+    /// The number of entries in the whole list. `None` if they were not counted.
     pub(super) total: Option<u64>,
 }
 
@@ -28,11 +28,12 @@ impl PageParams {
         let nearest = |number: i64| u64::try_from(number).unwrap_or(0).max(1);
         Self {
             page: fields.page.map_or(1, nearest),
-            per_page: fields.per_page.map_or(PER_PAGE_DEFAULT, nearest).min(limits::PER_PAGE_MAX),
+            per_page: fields.per_page.map_or(PER_PAGE_DEFAULT, nearest).min(limits::PER_PAGE_MAX as u64),
         }
     }
 
-    /// Cuts this page out of a list in memory. Only its entries are rendered, because a list may have thousands.
+    /// Returns the entries of `all` that are on this page. Only these are passed to `render`, because a list may have
+    /// thousands of entries.
     pub(super) fn cut<T, B>(self, all: impl IntoIterator<Item = T>, render: impl Fn(T) -> B) -> (Vec<B>, ListExtent) {
         let skip = (self.page - 1).saturating_mul(self.per_page);
         let until = skip.saturating_add(self.per_page);
@@ -47,7 +48,7 @@ impl PageParams {
         (entries, ListExtent { has_next: until < total, total: Some(total) })
     }
 
-    /// The headers of an answer with this page. `base` is the URL of this gateway for clients.
+    /// Builds the pagination headers of a response. `base` is the URL at which clients reach this gateway.
     pub(super) fn headers(self, extent: ListExtent, base: &str, uri: &Uri) -> HeaderMap {
         let Self { page, per_page } = self;
         let pages = extent.total.map(|total| total.div_ceil(per_page).max(1));

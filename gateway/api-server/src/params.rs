@@ -1,4 +1,5 @@
-//! Reads the parameters of a request from the path, the query, a form or JSON, by their schema in the endpoint.
+//! Reads the parameters of a request from the path, the query, a form or a JSON body, as the endpoint's schema
+//! describes them.
 //!
 //! `null` counts as absent. If a name occurs more than once, the last one counts.
 
@@ -17,7 +18,7 @@ use serde_json::{Map, Value};
 use crate::error::ApiError;
 use crate::presented_token::is_credential;
 
-/// Most name-value pairs that are read from a query or a form.
+/// The maximum number of name-value pairs that are read from a query or a form.
 const API_PARAMETERS_MAX: usize = 1000;
 
 /// Reads the parameters of an endpoint. `path` holds the decoded path parameters.
@@ -84,19 +85,16 @@ fn is_empty_number(schema: &Value, value: &Value) -> bool {
 async fn fields_of_body(head: &Parts, body: &Bytes) -> Result<Map<String, Value>, ApiError> {
     let content_type = head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let media_type = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+    // Some clients send no `Content-Type`. JSON is then recognised by its first byte.
+    let is_json = media_type == "application/json" || (media_type.is_empty() && body.starts_with(b"{"));
     match media_type.as_str() {
-        "application/json" => match serde_json::from_slice(body) {
+        _ if is_json => match serde_json::from_slice(body) {
             Ok(Value::Object(object)) => Ok(object),
             Ok(_) => Err(ApiError::Malformed("the body is not a JSON object".to_owned())),
             Err(error) => Err(ApiError::Malformed(format!("the body is not JSON: {error}"))),
         },
-        "application/x-www-form-urlencoded" => Ok(pairs(body)),
+        "application/x-www-form-urlencoded" | "" => Ok(pairs(body)),
         "multipart/form-data" => parts(content_type, body).await,
-        // Some clients send no `Content-Type`. JSON is then recognised by its first byte.
-        "" if body.first() == Some(&b'{') => {
-            serde_json::from_slice(body).map_err(|error| ApiError::Malformed(format!("the body is not JSON: {error}")))
-        }
-        "" => Ok(pairs(body)),
         _ => Err(ApiError::MediaType),
     }
 }

@@ -1,14 +1,14 @@
-//! Finds the token of a request in its headers and query parameters (management contract, "Authentication").
+//! Finds the token of a request in the headers and query parameters that GitLab's API accepts.
 
 use http::header::AUTHORIZATION;
 use http::request::Parts;
-use roadstead_access::authentication::credentials::Presented;
+use roadstead_access::authentication::parse_authorization_header::Presented;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::limits;
 
-/// In order of precedence.
+/// The headers that may carry a token, in order of precedence.
 const HEADERS: [&str; 2] = ["private-token", "job-token"];
-/// In order of precedence.
+/// The query parameters that may carry a token, in order of precedence.
 const PARAMETERS: [&str; 3] = ["private_token", "access_token", "job_token"];
 
 /// The token of a request, if there is a readable one.
@@ -18,8 +18,8 @@ pub(super) fn presented(head: &Parts) -> Option<Secret> {
     let of_authorization = || {
         match Presented::parse(head.headers.get(AUTHORIZATION)?.to_str().ok()?)? {
             Presented::Bearer(secret) => Some(secret),
-            // Basic credentials are not in the contract. Browsers store them, and would add them to requests that other
-            // sites trigger.
+            // Basic authentication is not accepted, as in GitLab's API. Browsers store such credentials, and would add
+            // them to requests that other sites trigger.
             Presented::Basic(_) => None,
         }
     };

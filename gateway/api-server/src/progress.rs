@@ -1,7 +1,7 @@
 //! Answers that report the progress of long work: one JSON object per line, while the work runs.
 //!
-//! The work ends when the client disconnects or loses its rights, or when the gateway stops. Gateways therefore keep no list of
-//! jobs. All such work can be repeated, and continues where it was.
+//! The work ends when the client disconnects or loses its rights, or when the gateway stops. Gateways therefore keep no
+//! list of jobs. Interrupted work can safely be started again.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -10,11 +10,14 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures::stream;
 use parking_lot::Mutex;
+use roadstead_api::endpoints::JSON_LINES;
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// Time between two reports of the same work.
+use crate::reply::Reply;
+
+/// The minimum time between two progress lines of one response.
 const REPORT_EVERY: Duration = Duration::from_millis(250);
 
 /// Sends lines to the client.
@@ -25,7 +28,8 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Sends a line, unless the last one was sent just now.
+    /// Sends a progress line. The line is dropped if the previous one is too recent, or if the client is not keeping
+    /// up.
     pub(super) fn report(&self, line: &impl Serialize) {
         let now = Instant::now();
         let mut next = self.next_report.lock();
@@ -35,7 +39,7 @@ impl Progress {
         }
     }
 
-    /// Sends a line that the client needs. Waits for slow clients.
+    /// Sends a line that must not be dropped, such as a result. Waits for slow clients.
     pub(super) async fn send(&self, line: &impl Serialize) {
         // Fails only if the client has disconnected, which ends the work.
         let _ = self.lines.send(json_line(line)).await;
@@ -48,8 +52,8 @@ fn json_line(line: &impl Serialize) -> Bytes {
     json.into()
 }
 
-/// Runs `work`, at most until `end`, and returns its lines as a body.
-pub(super) fn body_of<F>(end: impl Future<Output = ()> + Send + 'static, work: impl FnOnce(Progress) -> F) -> Body
+/// Returns a streaming response with the progress lines that `work` sends. The work is cancelled when `end` completes.
+pub(super) fn reply<F>(end: impl Future<Output = ()> + Send + 'static, work: impl FnOnce(Progress) -> F) -> Reply
 where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -63,7 +67,6 @@ where
             () = end => {}
         }
     });
-    Body::from_stream(stream::poll_fn(move |context| {
-        lines.poll_recv(context).map(|line| line.map(Ok::<_, Infallible>))
-    }))
+    let lines = stream::poll_fn(move |context| lines.poll_recv(context).map(|line| line.map(Ok::<_, Infallible>)));
+    Reply::new(Body::from_stream(lines), JSON_LINES)
 }

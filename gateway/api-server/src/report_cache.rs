@@ -1,5 +1,5 @@
-//! Caches the list of images and the adoption report, because they read many rows of the metadata. A large report is computed
-//! again in the background, while callers get the previous one.
+//! Caches the list of images and the adoption report, because they read many rows of the metadata. A large report is
+//! computed again in the background, while callers get the previous one.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -16,31 +16,34 @@ use tracing::debug;
 
 use crate::error::ApiError;
 
-/// Rows of all kept results of one kind, some 100 bytes each.
+/// Maximum number of rows in all results of one cache. A row takes some 100 bytes.
 const KEPT_ROWS_MAX: u64 = 1_000_000;
-/// A count that reads at most this many rows is cheap: a request waits for it instead of getting an expired result.
+/// A report that reads at most this many rows is cheap to compute. When its cached result expires, a request waits for
+/// a new result instead of getting the expired one.
 const CHEAP_ROWS_MAX: usize = 500;
-/// A request waits for a count that is this short, if the cache entries have changed.
+/// A report that took less than this to compute counts as quick. If the stored images have changed since a quick report
+/// was computed, a request waits for a new result instead of getting the outdated one.
 const SHORT_COUNT: Duration = Duration::from_millis(200);
-/// An older result would mislead, so a request waits for the new count.
-const EXPIRED_AGE_MAX: Duration = Duration::from_secs(15 * 60);
+/// A result older than this is never returned, because it would mislead. The request waits for a new one.
+const EXPIRED_AGE_MAX: Duration = Duration::from_mins(15);
 
-/// A result, and what it has cost.
+/// A computed report, with the number of rows that were read for it.
 pub(super) struct Count<T> {
     pub(super) result: Arc<T>,
     pub(super) rows_read: usize,
-    /// The size of the result.
+    /// The number of rows in the result, which is its weight in the cache.
     pub(super) rows: usize,
-    /// A result that the next count is expected to complete is not kept.
+    /// Whether the result lacks data that is still being fetched. Such a result is not cached.
     pub(super) is_provisional: bool,
 }
 
-/// Signs of what a result was counted from.
+/// Counters that describe the state from which a report was computed. They show whether a cached report is out of date.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct CountSource {
-    /// The number of changes that were made through this gateway.
+    /// The number of configuration changes that were made through this gateway.
     pub(super) changes: u64,
-    /// The number of cache entries of each upstream, if the result depends on them.
+    /// For each upstream: its ID, the version of its cache (which a purge changes), and its number of cache entries.
+    /// Empty if the report does not depend on the cache's content.
     pub(super) entries: Vec<(UpstreamId, Epoch, u64)>,
 }
 
@@ -62,7 +65,7 @@ struct KeptCount<T> {
 }
 
 impl<T> KeptCount<T> {
-    /// Whether the expired result may be returned while the next count runs.
+    /// Whether this expired result may still be returned while a new one is computed in the background.
     fn may_stand_in(&self, source: &CountSource) -> bool {
         let is_quick = self.count.rows_read <= CHEAP_ROWS_MAX
             || (self.took < SHORT_COUNT && self.source.entries != source.entries);
@@ -70,7 +73,7 @@ impl<T> KeptCount<T> {
     }
 }
 
-/// The last result for each key. Clones share their results.
+/// Caches the last computed report for each key. Clones share the cache.
 pub struct ReportCache<K, T> {
     kept: Cache<K, Arc<KeptCount<T>>>,
     slots: ConcurrencyLimits<GroupId>,
@@ -84,14 +87,15 @@ impl<K, T> Clone for ReportCache<K, T> {
 }
 
 impl<K: Hash + Eq + Send + Sync + 'static, T: Send + Sync + 'static> ReportCache<K, T> {
-    /// Each count takes one of `slots`. The result of a cheap one is kept for `cheap_lifetime` while its entries stay the same.
+    /// `slots` limits how many reports are computed at once. A report that is cheap to compute is cached for
+    /// `cheap_lifetime`, unless the number of entries in the image cache changes.
     pub fn new(slots: ConcurrencyLimits<GroupId>, cheap_lifetime: Duration) -> Self {
         let weigh = |_: &K, kept: &Arc<KeptCount<T>>| u32::try_from(1 + kept.count.rows).unwrap_or(u32::MAX);
         Self { kept: Cache::weighed(KEPT_ROWS_MAX, weigh), slots, cheap_lifetime }
     }
 
-    /// The kept result, else that of `count`. An expired result is returned while `count` runs in the background, until `end`.
-    /// `group` is that of the caller.
+    /// Returns the cached report, or computes it with `count`. An expired report may be returned while `count` runs in
+    /// the background; `end` cancels that run. `group` is the caller's group, whose concurrency limit applies.
     pub(super) async fn get<F>(
         &self,
         key: K,
@@ -133,7 +137,7 @@ impl<K: Hash + Eq + Send + Sync + 'static, T: Send + Sync + 'static> ReportCache
         count: impl Future<Output = Result<Count<T>, ApiError>>,
     ) -> Result<Arc<T>, ApiError> {
         let _slot = self.slots.take(&group).await;
-        // The previous holder of the slot may have counted the same.
+        // Another request may have computed the report while this request waited for the concurrency limit.
         if let Some(kept) = self.kept_for(&key, &source).filter(|kept| self.is_current(kept, &source)) {
             return Ok(Arc::clone(&kept.count.result));
         }
@@ -148,7 +152,8 @@ impl<K: Hash + Eq + Send + Sync + 'static, T: Send + Sync + 'static> ReportCache
         Ok(result)
     }
 
-    /// A change ends all results, also those that are being counted.
+    /// Returns the cached report for `key`. `None` if the configuration was changed through this gateway after the
+    /// computation of that report began.
     fn kept_for(&self, key: &K, source: &CountSource) -> Option<Arc<KeptCount<T>>> {
         self.kept.get(key).filter(|kept| kept.source.changes == source.changes)
     }
@@ -164,10 +169,11 @@ impl<K: Hash + Eq + Send + Sync + 'static, T: Send + Sync + 'static> ReportCache
     }
 }
 
-/// A multiple of the time that the count took, so that a large cache is not counted all the time.
+/// How long a result stays current: a multiple of the time that it took to compute, so that a large report is not
+/// recomputed continuously.
 fn lifetime(took: Duration, has_same_entries: bool) -> Duration {
     if has_same_entries {
-        (took * 100).clamp(Duration::from_secs(1), Duration::from_secs(60))
+        (took * 100).clamp(Duration::from_secs(1), Duration::from_mins(1))
     } else {
         (took * 10).min(Duration::from_secs(5))
     }

@@ -18,8 +18,9 @@ use roadstead_access::authentication::AuthenticatedPrincipal;
 use roadstead_access::authentication::error::AuthError;
 use roadstead_access::authentication::tokens_without_nodes::is_disconnected_too_long;
 use roadstead_api::endpoints::{Endpoint, Operation, PageFields, Parameter};
-use roadstead_base::http_server::{Authorized, IncomingRequest, request_body};
+use roadstead_base::http_server::{Authentication, Authorized, IncomingRequest, request_body};
 use roadstead_base::limits::buffer_memory::{Buffer, BufferOwner};
+use roadstead_proto::configuration::token::Role;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
@@ -30,7 +31,7 @@ use crate::reply::Reply;
 use crate::services::{Common, DiagnosisServices, Services};
 use crate::{openapi, params, presented_token};
 
-/// Takes the parameters of the query or body as an object.
+/// A type-erased handler. Its last argument holds the parameters of the query or body as a JSON object.
 type Handler<C = Call> =
     Arc<dyn Fn(C, &Services, Map<String, Value>) -> BoxFuture<'static, Result<Reply, ApiError>> + Send + Sync>;
 
@@ -39,7 +40,7 @@ pub(super) struct AnonymousCall {
     pub(super) common: Arc<Common>,
     pub(super) services: Arc<DiagnosisServices>,
     pub(super) client: IpAddr,
-    /// Whether the gateway's own setting lets this client pull without a token.
+    /// Whether the gateway-wide setting for anonymous pulls lets this client pull without a token.
     pub(super) is_anonymous_pull_on: bool,
 }
 
@@ -47,15 +48,16 @@ pub(super) struct AnonymousCall {
 #[derive(Clone)]
 pub(super) struct Route {
     pub(super) endpoint: Arc<Operation>,
-    /// Generated from the schemas on the first call, because that would prolong every start.
+    /// The endpoint's parameters. They are generated from its schema on first use, because generating them for all
+    /// endpoints would slow down the start of the process.
     parameters: Arc<OnceLock<Vec<Parameter>>>,
     handler: Handler,
-    /// For calls without credentials. Most endpoints refuse them.
+    /// The handler for calls without credentials. Most endpoints have none, and refuse such calls.
     anonymous: Option<Handler<AnonymousCall>>,
 }
 
 impl Route {
-    /// An endpoint without parameters in the query or body, except for those of pages.
+    /// Creates the route for an endpoint that has no query or body parameters, apart from those for pagination.
     pub(super) fn new<C: FromCall, I, R, F>(
         endpoint: Endpoint<I, (), R>,
         handler: impl Fn(C) -> F + Send + Sync + 'static,
@@ -84,7 +86,8 @@ impl Route {
         }
     }
 
-    /// Also answers calls without credentials. Only for a GET request with all its parameters in the query.
+    /// Adds a handler for calls without credentials. It may be used only on a GET endpoint whose parameters are all in
+    /// the query.
     pub(super) fn or_anonymous<T, F>(self, handler: impl Fn(AnonymousCall, T) -> F + Send + Sync + 'static) -> Self
     where
         T: DeserializeOwned + 'static,
@@ -108,8 +111,8 @@ where
 
 pub(super) fn router(services: Arc<Services>, routes: Vec<Route>) -> Router {
     let endpoints: Vec<Operation> = routes.iter().map(|route| Operation::clone(&route.endpoint)).collect();
-    // Built on the first request for it. Most gateways never receive one, and it takes longer than the rest of the
-    // start.
+    // The OpenAPI document is built when it is first requested. Most gateways never serve it, and building it takes
+    // longer than all the rest of the gateway's start-up.
     let document = Arc::new(LazyLock::new(move || Bytes::from(openapi::document(&endpoints).to_string())));
     let mut by_path: HashMap<&'static str, (MethodRouter<Arc<Services>>, Vec<String>)> = HashMap::new();
     for route in routes {
@@ -148,7 +151,7 @@ fn not_for(allowed: &str) -> Response {
     render(&ApiError::Method(allowed.to_owned()))
 }
 
-/// Removes a slash at the end of the path, which is tolerated. Returns `None` if there is none.
+/// Returns the URI without the trailing slash of its path, or `None` if the path has no trailing slash.
 pub(super) fn without_last_slash(uri: &Uri) -> Option<Uri> {
     let path = uri.path().strip_suffix('/').filter(|path| !path.is_empty())?;
     let target = match uri.query() {
@@ -197,8 +200,13 @@ async fn answer(
         Bytes::new()
     };
     let mut parameters = params::read(parameters, unknown, &path, &head, &body).await?;
-    // A client may take its time with the body, and lose its rights meanwhile.
+    // The rights are checked again, because the caller may have lost them while it slowly sent the body.
     let caller = caller.renewed(&services.common.snapshots.current()).ok_or(ApiError::Unauthorized)?;
+    // The admin role does not depend on a group, so the router can check it. Other roles are checked by the handler,
+    // which knows the group of the object.
+    if route.endpoint.role == Role::Admin && caller.role != Role::Admin {
+        return Err(ApiError::Forbidden);
+    }
     let id = parameters.remove("id").unwrap_or_default();
     let page = ["page", "per_page"].map(|name| parameters.get(name).and_then(Value::as_i64));
     let page = PageFields { page: page[0], per_page: page[1] };
@@ -210,7 +218,6 @@ async fn answer(
         id,
         page: PageParams::new(page),
         fields: parameters.keys().cloned().collect(),
-        accepts: head.headers.get(http::header::ACCEPT).cloned(),
         uri: head.uri,
         role: route.endpoint.role,
         request: request.unwrap_or_else(|| HeaderValue::from_static("-")),
@@ -219,7 +226,7 @@ async fn answer(
     (route.handler)(call, &services, parameters).await
 }
 
-/// What an API request's extensions hold of its [`IncomingRequest`].
+/// The parts of an [`IncomingRequest`] that are passed through the router as a request extension.
 #[derive(Debug, Clone)]
 pub(super) struct RequestOrigin {
     id: HeaderValue,
@@ -233,8 +240,11 @@ fn client_of(extensions: &Extensions) -> IpAddr {
 
 async fn signed_in(services: &Services, head: &Parts) -> Result<AuthenticatedPrincipal, ApiError> {
     let token = presented_token::presented(head).ok_or(ApiError::Unauthorized)?;
+    // A gateway that has long been cut off from the metadata nodes may have missed the revocation of the token.
     if is_disconnected_too_long(&services.common.snapshots) {
-        return Err(ApiError::CutOff);
+        return Err(ApiError::Unavailable(
+            "this gateway has been disconnected from the metadata nodes for too long to verify a token",
+        ));
     }
     let snapshot = services.common.snapshots.current();
     let origin = head.extensions.get::<RequestOrigin>();
@@ -244,11 +254,13 @@ async fn signed_in(services: &Services, head: &Parts) -> Result<AuthenticatedPri
         Ok(signed) => {
             services.router.usage.used(&signed);
             if let Some(origin) = origin {
-                origin.authorized.set(true);
+                origin.authorized.set(Authentication::SignedIn);
             }
             Ok(signed)
         }
-        Err(AuthError::Unavailable(_)) => Err(ApiError::Identity),
+        Err(AuthError::Unavailable(_)) => Err(ApiError::Unavailable(
+            "the CI system that issued this token is unreachable, so the token cannot be verified",
+        )),
         Err(AuthError::NoRule(_)) => Err(ApiError::Unauthorized),
         Err(AuthError::Malformed | AuthError::Unknown) => {
             if let Some(RequestOrigin { id, client, .. }) = origin {

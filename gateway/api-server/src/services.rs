@@ -1,4 +1,4 @@
-//! The services that handlers use, and reads of the metadata that also work without a quorum.
+//! The services that API handlers use, and helpers that read the metadata even while its raft group has no quorum.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -9,30 +9,30 @@ use roadstead_api::Adoption;
 use roadstead_base::config::{AnonymousPull, Limits};
 use roadstead_base::limits::buffer_memory::BufferBudget;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
-use roadstead_base::metadata::GrpcMeta;
-use roadstead_base::metadata::configuration_watch::Snapshots;
 use roadstead_base::secrets::encryption::Keyring;
-use roadstead_base::telemetry::expiry::Expiries;
-use roadstead_cache::cluster::leases::Session;
-use roadstead_cache::fetch::blobs::Blobs;
+use roadstead_base::telemetry::expiry_warnings::Expiries;
+use roadstead_cache::cluster::session::Session;
+use roadstead_cache::pins_and_cooldowns::PinsAndCooldowns;
 use roadstead_cache::resolve::Resolver;
-use roadstead_cache::steering::Steering;
 use roadstead_cache::stored_objects::StoredObjects;
-use roadstead_cache::upkeep::backups::Backups;
-use roadstead_cache::upkeep::store_space::Scrubber;
 use roadstead_cache::warm_up::WarmUp;
-use roadstead_proto::cache::entry::{CachedEntry, EntryRef};
+use roadstead_metadata::GrpcMeta;
+use roadstead_metadata::configuration_watch::Snapshots;
+use roadstead_proto::cache::object::{StorageQuery, StoreUsage};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, RegionId, RegistryId};
 use roadstead_proto::configuration::secret::Secret;
-use roadstead_proto::metadata::query::{Consistency, EntryPage, EntryQuery, TokenView};
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore};
-use roadstead_records::audit::log::AuditLog;
+use roadstead_records::audit::queue::AuditLog;
 use roadstead_records::audit::read::AuditReader;
 use roadstead_records::audit::refused_sign_ins::RefusedSignIns;
-use roadstead_records::statistics::{RecentPulls, Statistics, UsageLog};
+use roadstead_records::statistics::{Statistics, UsageLog};
 use roadstead_records::story::StoryLog;
+use roadstead_upkeep::backups::Backups;
+use roadstead_upkeep::store_space::Scrubber;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::health::cluster_failures::ClusterFailures;
 use tokio_util::sync::CancellationToken;
@@ -42,7 +42,7 @@ use crate::adoption::tag_lists::TagLists;
 use crate::image_listing::ImageListing;
 use crate::report_cache::ReportCache;
 
-/// All services of the management API. A handler gets only the common ones and those of its subject.
+/// All services of the management API. A handler gets only `common` and the services for its own family of endpoints.
 pub struct Services {
     pub common: Arc<Common>,
     pub router: RouterServices,
@@ -63,68 +63,70 @@ pub struct RouterServices {
     pub buffers: Arc<BufferBudget>,
 }
 
-/// For the handlers of registries, upstreams and their cache entries.
+/// The services for the handlers that manage registries, upstreams and their cache entries.
 pub struct SettingsServices {
     pub client: Arc<UpstreamClient>,
     pub resolver: Arc<Resolver>,
     pub keyring: Arc<Keyring>,
-    /// Refused as passwords of upstreams.
+    /// This server's own secrets. They are refused as upstream passwords, so that they are never sent to an upstream.
     pub own_secrets: Vec<Secret>,
-    /// Limits concurrent connection tests, by the caller's group and whether it is a reader. Readers must not keep maintainers from saving an upstream.
+    /// Limits concurrent connection tests of upstreams. The key is the caller's group and whether the caller has the
+    /// reader role. Readers are counted separately, so that their tests cannot block a maintainer who is saving an
+    /// upstream.
     pub connection_tests: ConcurrencyLimits<(GroupId, bool)>,
     pub failures: Arc<ClusterFailures>,
-    /// The registry for pulls without a prefix.
+    /// The virtual registry that serves pulls whose path has no registry prefix.
     pub mirror_registry: Option<RegistryId>,
 }
 
-/// For the handlers of tokens, keys and identity providers.
+/// The services for the handlers that manage tokens, keys and identity providers.
 pub struct AccessServices {
     pub keyring: Arc<Keyring>,
     pub expiries: Expiries,
-    /// The metadata has no conditional change of the GitLab instance, so this gateway checks the condition under a lock.
+    /// Serialises changes of the GitLab settings. The metadata store has no compare-and-set for them, so this gateway
+    /// compares the client's `if_updated_at` itself while it holds this lock.
     pub gitlab_change: tokio::sync::Mutex<()>,
 }
 
-/// For the handlers that sum up what is cached and what was pulled.
+/// The services for the handlers that report what is cached and what was pulled.
 pub struct ReportServices {
     pub statistics: Arc<Statistics>,
     pub audit_reader: Arc<AuditReader>,
     pub stories: Arc<StoryLog>,
-    /// What this gateway knows about the object store.
+    /// This gateway's bookkeeping for the object store: how full it is, and which objects are being read.
     pub objects: Arc<StoredObjects>,
     pub client: Arc<UpstreamClient>,
     pub hardened_tags: TagLists,
-    /// By group. `None` stands for all groups.
+    /// The cached lists of images, by group. `None` stands for all groups.
     pub image_listings: ReportCache<Option<GroupId>, ImageListing>,
-    /// By group, registry and number of days.
+    /// The cached reports on the adoption of hardened images, by group, registry and number of days.
     pub adoption_reports: ReportCache<(Option<GroupId>, Option<u64>, u32), Adoption>,
-    /// Limits concurrent counts of the stored objects, which read all of them.
+    /// Limits concurrent storage reports, each of which reads the records of all stored objects.
     pub storage_counts: ConcurrencyLimits<GroupId>,
     /// Limits concurrent reports that read weeks of statistics.
     pub usage_reports: ConcurrencyLimits<GroupId>,
 }
 
-/// For the handlers that show what the gateway does, and why a pull went as it did.
+/// The services for the handlers that show the state of the cluster and explain pulls.
 pub struct DiagnosisServices {
     pub stories: Arc<StoryLog>,
-    /// Limits concurrent searches for stories, by the caller's group. Callers without a token count as one.
+    /// Limits concurrent searches for stories (the records of failed or slow pulls), by the caller's group. All
+    /// anonymous callers share the key `None`.
     pub story_searches: ConcurrencyLimits<Option<GroupId>>,
-    pub recent_pulls: Arc<RecentPulls>,
     pub audit_reader: Arc<AuditReader>,
-    pub blobs: Arc<Blobs>,
-    /// What this gateway knows about the object store.
+    /// This gateway's bookkeeping for the object store: how full it is, and which objects are being read.
     pub objects: Arc<StoredObjects>,
     pub resolver: Arc<Resolver>,
-    pub steering: Arc<Steering>,
+    pub pins_and_cooldowns: Arc<PinsAndCooldowns>,
     pub client: Arc<UpstreamClient>,
     pub failures: Arc<ClusterFailures>,
     pub backups: Arc<Backups>,
     pub session: Arc<Session>,
-    /// `None` if the metadata is in this process.
+    /// The client for the metadata nodes. `None` if the metadata store runs in this process.
     pub nodes: Option<GrpcMeta>,
 }
 
-/// For the handlers that start long work on the cache.
+/// The services for the handlers that start long-running work on the cache, such as garbage collection.
 pub struct MaintenanceServices {
     pub scrubber: Arc<Scrubber>,
     pub warm_up: Arc<WarmUp>,
@@ -140,63 +142,54 @@ pub struct Common {
     pub limits: Limits,
     /// The region whose object store is used.
     pub region: RegionId,
-    /// Whether the gateway allows anonymous pulls, whatever a registry says.
+    /// Whether the gateway allows anonymous pulls from all registries, regardless of each registry's own setting.
     pub anonymous_pull: AnonymousPull,
-    /// The number of changes that were made through this gateway.
+    /// The number of configuration changes that were made through this gateway. Cached reports use it to detect that
+    /// they are outdated.
     pub changes: AtomicU64,
-    /// A group makes one change at a time. Each makes all gateways load the configuration, and its audit record has the
-    /// difference between the configurations before and after it.
+    /// Allows each group only one configuration change at a time, for two reasons. Every change makes all gateways
+    /// reload the configuration. And the audit record of a change is the difference between the configurations before
+    /// and after it, so concurrent changes would appear in each other's records.
     pub change_turns: ConcurrencyLimits<GroupId>,
     /// Cancelled when the gateway stops.
     pub draining: CancellationToken,
 }
 
 impl Common {
-    /// The current configuration. Without a quorum it is read locally, and may be out of date.
+    /// Reads the current configuration. If the metadata nodes have no quorum, the result may be out of date.
     pub(super) async fn configuration(&self) -> Result<Configuration, MetaError> {
-        match self.meta.configuration(Consistency::Linearizable).await {
-            Err(error @ (MetaError::Unavailable(_) | MetaError::NotLeader { .. })) => {
-                debug!(%error, "the configuration is read without a quorum");
-                self.meta.configuration(Consistency::Local).await
-            }
-            answer => answer,
-        }
+        newest_available(|consistency| self.meta.configuration(consistency)).await
     }
 
-    /// Cache entries of an upstream, read in the same way.
-    pub(super) async fn entries(&self, query: &EntryQuery) -> Result<EntryPage, MetaError> {
-        match self.meta.entries(query, Consistency::Linearizable).await {
-            Err(MetaError::Unavailable(_) | MetaError::NotLeader { .. }) => {
-                self.meta.entries(query, Consistency::Local).await
-            }
-            answer => answer,
-        }
+    /// The space that this region's object store takes.
+    pub(super) async fn store_usage(&self) -> Result<StoreUsage, MetaError> {
+        Ok(self.meta.storage(&usage_query(self.region.clone()), Consistency::Local).await?.usage)
     }
 
-    /// One cache entry, read in the same way.
-    pub(super) async fn entry(&self, entry: &EntryRef) -> Result<Option<CachedEntry>, MetaError> {
-        match self.meta.entry(entry, Consistency::Linearizable).await {
-            Err(MetaError::Unavailable(_) | MetaError::NotLeader { .. }) => {
-                self.meta.entry(entry, Consistency::Local).await
-            }
-            answer => answer,
-        }
-    }
-
-    /// The tokens of a group, or all tokens, read in the same way.
-    pub(super) async fn tokens(&self, group: Option<GroupId>) -> Result<Vec<TokenView>, MetaError> {
-        match self.meta.tokens(group, Consistency::Linearizable).await {
-            Err(MetaError::Unavailable(_) | MetaError::NotLeader { .. }) => {
-                self.meta.tokens(group, Consistency::Local).await
-            }
-            answer => answer,
-        }
-    }
-
-    /// The configuration after a change. Waits until the snapshot of this gateway includes the change.
+    /// Reads the configuration after a change, and waits until this gateway uses that configuration for pulls.
     pub(super) async fn after_a_change(&self) -> Result<Configuration, MetaError> {
         let configuration = self.configuration().await?;
         self.snapshots.wait_for(configuration.revision).await;
         Ok(configuration)
+    }
+}
+
+/// Builds a query that returns only the used space of a region's object store. The response normally also lists the
+/// objects that await deletion since the revision `after`. The highest value keeps that list empty.
+pub(crate) fn usage_query(region: RegionId) -> StorageQuery {
+    StorageQuery { region, after: Revision(u64::MAX - 1) }
+}
+
+/// Runs a linearizable read. Without a quorum it reads from any node instead, whose answer may be out of date.
+pub(crate) async fn newest_available<T, F>(read: impl Fn(Consistency) -> F) -> Result<T, MetaError>
+where
+    F: Future<Output = Result<T, MetaError>>,
+{
+    match read(Consistency::Linearizable).await {
+        Err(error @ (MetaError::Unavailable(_) | MetaError::NotLeader { .. })) => {
+            debug!(%error, "the metadata is read without a quorum");
+            read(Consistency::Local).await
+        }
+        answer => answer,
     }
 }

@@ -16,18 +16,28 @@ use roadstead_proto::limits;
 use crate::headers::loop_detection::passed_clusters;
 use crate::headers::loopback_trust::is_local;
 
-/// Response headers are sent by then if the size is known. containerd gives up after 30 s without headers.
+/// If the size of a blob is known, the client gets its response headers after at most this time. containerd gives up
+/// after 30 s without headers.
 const HEADER_DEADLINE: Duration = Duration::from_secs(10);
-/// A proxy that first downloads a layer itself gets 18 GB in this time, at 10 MB/s.
-const PREPARATION_MAX: Duration = Duration::from_secs(30 * 60);
-/// How long an unbacked spool waits for a stalled reader before the download continues without that reader.
+/// How long to wait for an upstream that is itself a proxy and sends nothing until it has downloaded the whole layer.
+/// At 10 MB/s, this is enough for 18 GB.
+const PREPARATION_MAX: Duration = Duration::from_mins(30);
+/// A download that is buffered only in memory can advance only as fast as its slowest reader. This is how long it waits
+/// for a stalled reader before it continues without that reader.
 const SPOOL_STANDSTILL: Duration = Duration::from_secs(30);
 
-/// Longer than a working upstream takes to answer or to send the next bytes, and shorter than a connection takes to time out.
+/// How long a gateway waits for another gateway's stalled download before it takes the download over. This is longer
+/// than a healthy upstream takes to send its next bytes, and shorter than a connection timeout.
 const TAKEOVER_AFTER: Duration = Duration::from_secs(3);
 
-/// Longer than any download takes, so that a running one is not taken for the remains of a process that died.
-const UNKNOWN_AFTER: Duration = Duration::from_secs(24 * 3600);
+/// The age from which an unreferenced object is deleted. It is longer than any download takes, so that the object of a
+/// running download is not mistaken for one that a crashed process left behind.
+const UNKNOWN_AFTER: Duration = Duration::from_hours(24);
+
+/// The value of an environment variable, unless it is empty.
+pub fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
 
 #[derive(Debug, Clone)]
 pub struct Config {
@@ -35,32 +45,35 @@ pub struct Config {
     pub gateway: GatewayId,
     /// The region of this gateway, whose bucket it reads and writes.
     pub region: RegionId,
-    /// The address (`host:port`) where other gateways follow downloads of this one. Without it they wait for the end of
-    /// a download.
+    /// The address (`host:port`) at which other gateways stream a blob while this gateway downloads it. Without an
+    /// address, they wait until the download has ended.
     pub peer_address: Option<String>,
-    /// Whether anonymous clients may pull from every registry. For listeners on loopback.
+    /// Whether anonymous clients may pull from every registry. This is meant for a gateway that listens only on
+    /// loopback.
     pub anonymous_pull: AnonymousPull,
     /// The URL at which clients reach this gateway. Needed if requests do not contain it: behind a load balancer that
     /// terminates TLS and is not a trusted proxy.
     pub public_url: Option<WebUrl>,
-    /// Proxies whose `X-Forwarded-*` headers and PROXY protocol are trusted for the client's address and the called URL.
-    /// Empty: none.
+    /// The networks of trusted proxies. Only these may report the client's address and the requested URL, by
+    /// `X-Forwarded-*` headers or the PROXY protocol. If the list is empty, no proxy is trusted.
     pub trusted_proxies: Vec<IpNet>,
-    /// Sign-in to the web interface by OpenID Connect. `None`: by token only.
+    /// The OpenID Connect client for signing in to the web interface. With `None`, users can sign in only with a token.
     pub oidc_client: Option<OidcClient>,
     pub limits: Limits,
     /// Secrets of this process, such as the key of the bucket. The API refuses them as passwords of upstreams.
     pub own_secrets: Vec<Secret>,
     /// The folder with the password files of upstreams. `None`: no file is read.
     pub auth_file_dir: Option<PathBuf>,
-    /// The registry for paths that name none: with Docker's mirrors, and containerd's `?ns=`.
+    /// The virtual registry that serves pulls whose path selects no registry. Docker and containerd send such paths to
+    /// a mirror.
     pub mirror_registry: Option<RegistryId>,
-    /// Directory for spools that outgrow memory. The files in it have no name.
+    /// The directory for the temporary files that buffer downloads which are too large for memory. These files have no
+    /// name in the directory.
     pub spool_dir: PathBuf,
     /// Directory for audit records that are not in the object store yet. No other gateway may use it.
     pub audit_dir: PathBuf,
-    /// The free-space floor of the disks of both directories, in bytes. Below it, downloads are passed on without being
-    /// kept, and audit records are dropped.
+    /// The space that must stay free on the disks of `spool_dir` and `audit_dir`, in bytes. With less free space,
+    /// downloads are served without being cached, and audit records are dropped.
     pub min_free_bytes: u64,
     pub space: SpaceSettings,
     /// Time between two backups of the metadata. `None`: no backups.
@@ -72,13 +85,14 @@ pub struct Config {
     /// How long new connections are still accepted after the stop signal, while `/readyz` already fails. Gives load
     /// balancers time to notice.
     pub drain_delay: Duration,
-    /// How long running responses may continue after that.
+    /// How long running responses may continue after `drain_delay` has ended.
     pub drain_timeout: Duration,
     pub timeouts: Timeouts,
 }
 
 impl Config {
-    /// A gateway with its files in `directory`, and without optional features. It stops without a drain.
+    /// Creates the settings for a gateway that keeps its files in `directory`. Optional features are off, and a
+    /// shutdown does not wait for running requests.
     pub fn new(gateway: GatewayId, directory: &Path) -> Self {
         Self {
             gateway,
@@ -111,39 +125,41 @@ impl Config {
 pub struct OidcClient {
     pub issuer: WebUrl,
     pub id: String,
-    /// `None` for a public client.
+    /// The OAuth client secret. `None` for a public client.
     pub secret: Option<Secret>,
-    /// Requested besides `openid`, `profile` and `email`.
+    /// The OAuth scopes that are requested in addition to `openid`, `profile` and `email`.
     pub scopes: Vec<String>,
 }
 
 impl OidcClient {
-    /// Whether an identity provider describes the ID tokens that are issued to this client.
+    /// Whether `provider` has this client's issuer, and this client's ID as its audience.
     pub fn is_audience_of(&self, provider: &ProviderSettings) -> bool {
         provider.issuer == self.issuer && provider.audience.as_str() == self.id
     }
 }
 
-/// Timeouts of upstream requests, in real time. Silence within a body is detected by the transport, which has its own
-/// setting.
+/// The timeouts of upstream requests, in real time. The timeout for a stalled response body is not here: the HTTP
+/// transport has its own setting for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timeouts {
-    /// From request to response headers, if nothing is cached.
+    /// How long to wait for an upstream's response headers if no cached copy can be served instead.
     pub answer: Duration,
-    /// The same if a stale copy is available.
+    /// How long a request waits for the upstream if a stale copy can be served instead.
     pub stale: Duration,
-    /// How much longer than `answer` a registry that is up may take to begin a blob, while that blob is awaited.
+    /// The extra time, on top of the `answer` timeout, that a reachable upstream gets to start sending a blob. It
+    /// applies only while the blob is still needed.
     pub preparation: Duration,
     /// After this time the client gets its response headers, if the size is known and the upstream has not answered
     /// yet.
     pub headers: Duration,
-    /// How long an unbacked spool waits for a stalled reader.
+    /// How long a download that is buffered only in memory waits for a stalled reader.
     pub standstill: Duration,
-    /// How long gateways wait for a lease holder that gets nothing from the upstream, before they ask it themselves.
+    /// How long gateways wait for another gateway whose download receives nothing from the upstream. After this time,
+    /// they ask the upstream themselves.
     pub takeover: Duration,
     /// First pause before a broken body is resumed; doubles after each attempt without progress.
     pub resume_pause: Duration,
-    /// Longest such pause, unless the upstream requests a longer one.
+    /// Longest pause before a broken body is resumed, unless the upstream requests a longer one.
     pub resume_pause_max: Duration,
 }
 
@@ -162,11 +178,12 @@ impl Default for Timeouts {
     }
 }
 
-/// How the object store of the region is kept small and intact.
+/// The settings for evicting and deleting objects in the object store of the region.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpaceSettings {
     pub limit: StorageLimit,
-    /// Images that stay while their group takes no more than its part of the store.
+    /// Images that are exempt from eviction. The exemption holds only while their group stays within its share of the
+    /// object store.
     pub protected_images: Vec<ProtectedImages>,
     /// Age from which an object that nothing refers to is deleted, and how often the store is searched for such objects.
     pub unknown_after: Duration,
@@ -181,28 +198,32 @@ impl Default for SpaceSettings {
 /// The space that an object store may take.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StorageLimit {
-    /// This many bytes.
+    /// The object store may hold at most this many bytes.
     Budget(u64),
     /// The store is in this directory, and leaves a part of its volume free.
     Volume(PathBuf),
-    /// A bucket without a budget.
+    /// The object store is a bucket without a size limit.
     Unlimited,
 }
 
-/// Limits of a gateway, of each group and of each client. The parts of a gateway get this value as a whole.
+/// The resource limits of a gateway, of each group and of each client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     pub registries_per_group: usize,
     pub upstreams_per_registry: usize,
-    /// Configuration of a group's registries and upstreams, in bytes. Admins are exempt.
+    /// The maximum size of the configuration of one group's registries and upstreams, in bytes. Changes by admins are
+    /// exempt.
     pub configuration_per_group: u64,
-    /// Cache entries of a group. Above it, the entries that were unused for longest are dropped.
+    /// The maximum number of cache entries per group. Above it, the least recently used entries are dropped.
     pub entries_per_group: u64,
-    /// Concurrent requests of a client: of an account, or of an address if the client is anonymous.
+    /// The maximum number of concurrent requests per client. A client is an account, or an IP address if it is
+    /// anonymous.
     pub requests_per_client: usize,
-    /// Memory for manifests, in bytes. Separate from that for blobs, so that layers never evict manifests.
+    /// The size of the in-memory cache for manifests, in bytes. Blobs have a separate cache, so that layers never evict
+    /// manifests.
     pub manifest_memory: u64,
-    /// The smallest of the ranges in which a slow download continues, in bytes. With `None`, a blob is one request.
+    /// A slow download may continue as several parallel range requests. This is the smallest such range, in bytes. With
+    /// `None`, a blob is downloaded with one request.
     pub smallest_range: Option<u64>,
 }
 
@@ -220,11 +241,12 @@ impl Default for Limits {
     }
 }
 
-/// Whether anonymous pulls are allowed from all registries, and not only from those that allow them.
+/// Whether the gateway allows anonymous pulls from all registries, regardless of each registry's own setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AnonymousPull {
     Off,
-    /// Only for programs on this machine: not for requests through a proxy, from a web page, or for another host.
+    /// Anonymous pulls are allowed only for programs on this machine. Requests that come through a proxy or from a web
+    /// page, or that name another host, do not qualify.
     Local,
     On,
 }
@@ -234,13 +256,14 @@ impl AnonymousPull {
     pub fn applies(self, head: &Parts) -> bool {
         match self {
             Self::Off => false,
-            // A request that has come back to this cluster is sent on behalf of any client.
+            // An upstream can point back at this cluster. A request that returns this way looks local, but any client
+            // may have caused it, so it does not count as local.
             Self::Local => is_local(head) && passed_clusters().is_none_or(|passed| !passed.has_returned),
             Self::On => true,
         }
     }
 
-    /// Whether it applies to any request.
+    /// Whether the setting allows anonymous pulls for at least some requests.
     pub fn is_possible(self) -> bool {
         self != Self::Off
     }
@@ -250,14 +273,14 @@ impl AnonymousPull {
 /// upstream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Prefetch {
-    /// Concurrent blob downloads.
+    /// The maximum number of blobs that are prefetched concurrently.
     pub at_once: NonZeroUsize,
 }
 
 /// Redirects of blob requests to the object store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Redirects {
-    /// Smallest blob, in bytes.
+    /// Only requests for blobs of at least this many bytes are redirected.
     pub min_size: u64,
     /// Only clients in these networks are redirected: those that can reach the object store.
     pub networks: Vec<IpNet>,

@@ -1,5 +1,5 @@
-//! The transport interface: one HTTP request, one response. The client handles redirects, authentication and
-//! classification.
+//! The interface for sending a single HTTP request. Redirects, authentication and the interpretation of statuses are
+//! left to the caller.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::TryStreamExt as _;
 use futures::stream::BoxStream;
 use http::{HeaderMap, Method, StatusCode};
 use ipnet::IpNet;
@@ -15,7 +16,7 @@ use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::upstream::UpstreamUrl;
 use url::Url;
 
-/// One request.
+/// An outgoing HTTP request, to an upstream or an identity provider.
 #[derive(Clone)]
 pub struct HttpRequest {
     /// GET or HEAD; POST for the token endpoint of an identity provider.
@@ -29,9 +30,10 @@ pub struct HttpRequest {
     /// Whether the response is the content of a blob. The transport may use other connections for it than for small
     /// responses.
     pub bulk: bool,
-    /// The server whose redirect or token realm led here. `None` for a request to the upstream itself.
+    /// The server that caused this request, by a redirect or by naming a token realm. `None` for a request to the
+    /// upstream itself.
     pub referred_by: Option<ReferredBy>,
-    /// The group whose upstream is asked. Its name lookups have a limit of their own.
+    /// The group that the request is sent for. Concurrent DNS lookups are limited for each group.
     pub group: Option<GroupId>,
     /// Certificate authorities (PEM) that the upstream's settings add to the trusted ones.
     pub ca: Option<Arc<str>>,
@@ -56,6 +58,20 @@ pub struct HttpResponse {
     pub body: BoxStream<'static, Result<Bytes, ExchangeError>>,
 }
 
+impl HttpResponse {
+    /// Reads the whole body. `None` if it is longer than `max` bytes.
+    pub async fn read_at_most(mut self, max: usize) -> Result<Option<Vec<u8>>, ExchangeError> {
+        let mut bytes = Vec::new();
+        while let Some(chunk) = self.body.try_next().await? {
+            bytes.extend_from_slice(&chunk);
+            if bytes.len() > max {
+                return Ok(None);
+            }
+        }
+        Ok(Some(bytes))
+    }
+}
+
 impl fmt::Debug for HttpResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("HttpResponse").field("status", &self.status).finish_non_exhaustive()
@@ -68,7 +84,7 @@ pub enum ExchangeError {
     /// The connection failed or broke.
     #[error("{0}")]
     Connection(String),
-    /// The address is closed to upstreams.
+    /// The network policy forbids the address for upstreams.
     #[error(transparent)]
     Forbidden(#[from] ForbiddenAddress),
     /// No data arrived in time.
@@ -93,17 +109,19 @@ pub trait HttpExchange: Send + Sync + 'static {
     /// so later. Every connection is checked again.
     async fn check_address(&self, url: &UpstreamUrl) -> Result<(), ForbiddenAddress>;
 
-    /// Whether the connection error for this address would reveal something about a network that is open to upstreams.
+    /// Whether the details of a connection error for this URL could reveal the layout of a private network. This
+    /// concerns private networks that the operator has allowed for upstreams.
     async fn reveals_network(&self, _url: &UpstreamUrl) -> bool {
         false
     }
 }
 
-/// The address of the server whose response led to a request. Its name may resolve to another one by now.
+/// The IP address of the server whose redirect or token realm led to a request; `None` behind a proxy. The address is
+/// kept because the server's name may resolve differently by now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReferredBy(pub Option<IpAddr>);
 
-/// An address that is closed to upstreams.
+/// An address that the network policy forbids for upstreams.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{address} is closed to upstreams ({description}); {}", advice(*.is_led, .network))]
 pub struct ForbiddenAddress {
@@ -121,7 +139,8 @@ fn advice(is_led: bool, network: &IpNet) -> String {
 }
 
 impl ForbiddenAddress {
-    /// The same error if the response of an upstream elsewhere led there: opening the network would not help.
+    /// Records that a server outside the forbidden network pointed to this address, by a redirect or a token realm. The
+    /// error message then does not suggest allowing the network, because that would not help.
     pub fn led(self) -> Self {
         Self { is_led: true, ..self }
     }

@@ -1,23 +1,24 @@
-//! Compares the clock of this machine with that of the bucket, so that a wrong clock deletes nothing by age.
+//! Compares this machine's clock with the clock of the object store's bucket, so that a wrong local clock cannot cause
+//! data to be deleted as expired.
 //!
-//! A directory has no clock of its own. The `Date` of the last response of an upstream is used in its place. The other clock never
-//! sets the time, because any maintainer can add an upstream: it can only delay a deletion.
+//! If the object store is a directory, it has no clock of its own, and the `Date` header of the last upstream response
+//! is used instead. The reference clock never sets the time, because any maintainer can add an upstream. A disagreement
+//! only delays deletions.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use roadstead_proto::clock::{Clock, ClockReading};
+use roadstead_proto::limits;
 use roadstead_proto::time::{Timestamp, WrongClock};
 
-/// How far the other clock may differ and still confirm the time.
-const TOLERANCE: Duration = Duration::from_secs(60);
-
-/// The kinds of server that tell their time. A reading replaces the last one unless that came from a later kind in this list.
+/// The kinds of server whose `Date` header serves as a reference clock, from the least to the most trusted. A reading
+/// never replaces one from a more trusted kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TimeSource {
     UpstreamOfAnotherGroup,
-    /// The operator has chosen these upstreams.
+    /// An upstream of the cluster's first group. It is trusted more than other upstreams, because the operator has
+    /// configured it.
     UpstreamOfFirstGroup,
     Bucket,
 }
@@ -25,7 +26,7 @@ pub enum TimeSource {
 /// The clock of this machine, and the last reading of the clock that it is compared with.
 pub struct ReferenceClock {
     own: Arc<dyn Clock>,
-    /// With the name of the server.
+    /// The last reading, with the kind and the name of the server that sent it.
     last: Mutex<Option<(TimeSource, String, ClockReading)>>,
 }
 
@@ -39,12 +40,13 @@ impl ReferenceClock {
         self.own.now()
     }
 
-    /// Records the time that a server has just sent. A confirmation by one upstream is kept if another one disagrees, because then that
-    /// upstream's clock is wrong. After a jump of the own clock, the kept reading disagrees too.
+    /// Records the time that a server has just sent, as the new reference for the local clock. There is one exception:
+    /// if the old reference agrees with the local clock and a different server disagrees, that server is assumed to be
+    /// wrong. A jump of the local clock is still detected, because the old reference then disagrees too.
     pub fn record(&self, source: TimeSource, server: String, shown: Timestamp) {
         let mut last = self.last.lock();
         let at = self.own.monotonic();
-        let agrees = |shown: Timestamp| shown.distance(self.now()) <= TOLERANCE;
+        let agrees = |shown: Timestamp| shown.distance(self.now()) <= limits::CLOCK_LEEWAY;
         let is_kept = last.as_ref().is_some_and(|(known, other, reading)| {
             *known > source || (*known == source && *other != server && agrees(reading.continued(at)) && !agrees(shown))
         });
@@ -53,16 +55,17 @@ impl ReferenceClock {
         }
     }
 
-    /// The current time, or how far it differs from the other clock. `None` until a server has told its time.
+    /// Returns the local time, or an error if it differs too much from the time that the bucket or an upstream
+    /// reported. `None` until a server has reported its time.
     pub fn compare(&self) -> Option<Result<Timestamp, WrongClock>> {
         let (_, server, reading) = self.last.lock().clone()?;
         let now = self.now();
         let shown = reading.continued(self.own.monotonic());
-        let agrees = shown.distance(now) <= TOLERANCE;
+        let agrees = shown.distance(now) <= limits::CLOCK_LEEWAY;
         Some(if agrees { Ok(now) } else { Err(WrongClock::new(("this gateway".to_owned(), now), (server, shown))) })
     }
 
-    /// The current time, if the other clock agrees with it.
+    /// Returns the local time, but only if it agrees with the time that the bucket or an upstream reported.
     pub fn confirmed(&self) -> Option<Timestamp> {
         self.compare()?.ok()
     }
@@ -70,6 +73,8 @@ impl ReferenceClock {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use roadstead_proto::clock::ManualClock;
 
     use super::*;

@@ -27,21 +27,21 @@ pub struct Abandoned;
 /// The role of a caller in a single flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FlightRole {
-    /// The caller's own work was executed.
+    /// This caller started the work, because none was running for its key.
     Led,
-    /// The caller waited for the work of another one.
+    /// This caller waited for work that another caller had started.
     Joined,
 }
 
 type FlightResult<V> = Shared<BoxFuture<'static, Result<V, Abandoned>>>;
 
-/// Requests that came on different ways through other clusters do not share work, because its result may be that the way is
-/// a loop.
+/// The key under which concurrent calls share work. It includes the clusters that the request has passed through
+/// (`CDN-Loop`), because the same work may fail with a loop error for one path and succeed for another.
 type FlightKey<K> = (K, Option<PassedClusters>);
 
 type Flights<K, V> = HashMap<FlightKey<K>, (FlightResult<V>, Requesters)>;
 
-/// Running work, by key.
+/// Deduplicates concurrent work: calls with the same key share one execution and its result.
 pub struct SingleFlight<K, V> {
     running: Arc<Mutex<Flights<K, V>>>,
 }
@@ -80,7 +80,8 @@ where
         self.run_for(Requester::background(GroupId(0)), key, |_| work()).await
     }
 
-    /// The same for work that waits in queues. All its callers take turns there, not only the first one.
+    /// Waits for the running work of `key`, or starts `work`, on behalf of a client. `work` gets the list of all
+    /// waiting clients, so that it can proceed as soon as the concurrency limit admits any of them.
     ///
     /// # Errors
     /// [`Abandoned`] if the work panicked.
@@ -97,7 +98,8 @@ where
             Entry::Occupied(flight) => {
                 let (result, requesters) = flight.get();
                 requesters.add(&requester);
-                // Other flights are reads of the metadata and sign-ins, which are no steps.
+                // The trace of a pull notes that it joined another request's work. Background work, such as a metadata
+                // read or a sign-in, is left out.
                 if requester.client != ClientKey::Background {
                     trace::step(steps::joined);
                 }
@@ -106,10 +108,12 @@ where
             Entry::Vacant(entry) => {
                 let guard = FlightGuard { key: entry.key().clone(), running: Arc::clone(&self.running) };
                 let requesters = Requesters::new(requester);
-                // Boxed, because the `async` block would otherwise keep room for it twice. Thousands of requests may wait.
+                // Boxed, because the `async` block would otherwise reserve space for the future twice. Thousands of
+                // requests may wait.
                 let work = Box::pin(trace::carried(loop_detection::carried(work(requesters.clone()))));
                 let task = tokio::spawn(async move {
-                    // Dropped when the result is complete. Later callers start new work and see what was recorded.
+                    // The key is removed when the work ends. Later callers start new work, which sees what this work
+                    // has recorded.
                     let _guard = guard;
                     work.await
                 });

@@ -1,16 +1,17 @@
-//! The cache: finds the manifest that a tag names and the bytes of a digest, downloads what is missing once for the whole cluster, and keeps
-//! the object store within its limit.
+//! The cache: finds the manifest that a tag names and the bytes of a digest, and downloads what is missing once for
+//! the whole cluster.
 //!
 //! A fresh, warm pull stays within the process: it sends no request to the metadata, the object store or an upstream.
 
 pub mod cluster;
+pub mod cooldown_downloads;
 pub mod fetch;
-pub mod held_images;
 pub mod listing;
 pub mod metadata_cache;
+pub mod metrics;
+pub mod pins_and_cooldowns;
+pub mod record_use_of_shared_layers;
+pub mod replacements;
 pub mod resolve;
-pub mod shared_layers;
-pub mod steering;
 pub mod stored_objects;
-pub mod upkeep;
 pub mod warm_up;

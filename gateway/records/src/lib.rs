@@ -1,5 +1,7 @@
-//! What a gateway records about requests: the audit log, statistics, and the stories of failed pulls. A pull never waits for any of them.
+//! What a gateway records about requests: the audit log, statistics, and step-by-step accounts of failed or slow pulls
+//! (*stories*). A pull never waits for any of them.
 
 pub mod audit;
+pub mod metrics;
 pub mod statistics;
 pub mod story;

@@ -14,17 +14,21 @@ use roadstead_proto::limits;
 use super::fetch_services::FetchServices;
 use super::services::Services;
 
-/// Concurrent counts of the stored objects. Each reads them all, which takes processor time from pulls.
+/// Limit on concurrent reports about the stored objects. Each report reads all object records, which takes processor
+/// time from pulls.
 const STORAGE_COUNTS_MAX: usize = 4;
 const STORAGE_COUNTS_OF_A_GROUP_MAX: usize = 2;
-/// How long the images of a small cache are kept: one page requests them several times.
+/// How long the list of cached images is reused if it is cheap to compute. One web page requests that list several
+/// times.
 const SMALL_LISTING_KEPT: Duration = Duration::from_secs(1);
-/// Concurrent searches for stories. Each may read them all.
+/// Limit on concurrent searches in the diagnostic records of failed or slow pulls. One search may read all such
+/// records.
 const STORY_SEARCHES_MAX: usize = 4;
 /// Concurrent reports on usage. Each holds some weeks of statistics in memory.
 const USAGE_REPORTS_MAX: usize = 4;
 const USAGE_REPORTS_OF_A_GROUP_MAX: usize = 2;
-/// Images that requests warm up at the same time. Each has several downloads.
+/// Limit on the images that API requests warm up (download before a client pulls them) at the same time. Each image
+/// needs several downloads.
 const WARM_UPS_MAX: usize = 64;
 const WARM_UPS_OF_A_GROUP_MAX: usize = 8;
 
@@ -85,12 +89,10 @@ pub(super) fn api_services(services: &Services) -> api::Services {
         diagnosis: Arc::new(api::DiagnosisServices {
             stories: Arc::clone(&services.stories),
             story_searches: ConcurrencyLimits::new(STORY_SEARCHES_MAX, 1),
-            recent_pulls: Arc::clone(&services.recent_pulls),
             audit_reader: Arc::clone(&services.audit_reader),
-            blobs: Arc::clone(&services.blobs),
             objects: Arc::clone(&objects),
             resolver: Arc::clone(&services.resolver),
-            steering: Arc::clone(&services.warm_up.steering),
+            pins_and_cooldowns: Arc::clone(&services.warm_up.pins_and_cooldowns),
             client: Arc::clone(&client),
             failures: Arc::clone(&services.failures),
             backups: Arc::clone(&services.backups),

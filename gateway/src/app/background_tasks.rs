@@ -3,18 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use roadstead_access::authentication::first_signing_key;
-use roadstead_base::metadata::configuration_watch::Snapshots;
 use roadstead_cache::cluster::keep_alive_reports::FleetReporter;
 use roadstead_cache::listing::Lister;
 use roadstead_cache::metadata_cache::MetadataCache;
-use roadstead_cache::upkeep::cleanup::Cleaner;
-use roadstead_cache::upkeep::store_space::SpaceManager;
-use roadstead_cache::upkeep::warm_up_schedule::WarmUpSchedule;
-use roadstead_cache::upkeep::{credential_alerts, daily_sweep, expiry_watch};
+use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_proto::metadata::outcome::Changed;
 use roadstead_records::audit::{AuditRetention, AuditTasks};
+use roadstead_upkeep::cleanup_policy_timer::AgeLimits;
+use roadstead_upkeep::entry_quota::EntryQuota;
+use roadstead_upkeep::store_space::SpaceManager;
+use roadstead_upkeep::warm_up_schedule::WarmUpSchedule;
+use roadstead_upkeep::{credential_alerts, daily_sweep_timer, expiry_watch};
+use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::authentication::known_repositories;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -22,9 +25,10 @@ use tokio_util::task::TaskTracker;
 use super::fetch_services::FetchServices;
 use super::services::{Services, TaskInputs};
 
-/// Starts all tasks. They run until `stop`.
+/// Starts all background tasks of the gateway. They run until `stop` is cancelled.
 ///
-/// It is inlined into the crate of the program, which the profile `release` does not optimise. That shortens the first build.
+/// The function is inlined into the binary's crate, which the `release` profile does not optimise. That shortens the
+/// first build.
 #[inline]
 pub(super) fn start(
     services: &Services,
@@ -33,50 +37,46 @@ pub(super) fn start(
     stop: &CancellationToken,
 ) -> TaskTracker {
     let Services { meta, keyring, clock_check, fetch, .. } = services;
-    let FetchServices { session, snapshots, clock, metadata, .. } = fetch;
+    let FetchServices { session, snapshots, clock, metadata, client, .. } = fetch;
     let tasks = TaskTracker::new();
     // Boxed, so that tokio's task code is compiled only once for all of them.
-    let spawn = |task: BoxFuture<'static, ()>| drop(tasks.spawn(task));
+    let spawn = |task: BoxFuture<'static, ()>| {
+        tasks.spawn(task);
+    };
 
-    // Stay in step with the metadata.
+    // Tasks that keep the gateway registered with the cluster, follow changes of the metadata, and renew the passwords
+    // of upstreams.
     spawn(Box::pin(Arc::clone(session).keep_alive(Arc::new(fleet_reporter(services)), stop.clone())));
-    spawn(Box::pin(
-        Arc::clone(snapshots).watch(update_caches(Arc::clone(snapshots), Arc::clone(metadata), lister), stop.clone()),
-    ));
-    spawn(Box::pin(renew_passwords(services, stop.clone())));
+    spawn(until(stop, Arc::clone(snapshots).watch(update_caches(Arc::clone(snapshots), Arc::clone(metadata), lister))));
+    spawn(until(stop, renew_passwords(Arc::clone(client), Arc::clone(snapshots))));
 
-    // Work that is done once.
-    spawn(Box::pin(first_signing_key::run(Arc::clone(meta), Arc::clone(snapshots), Arc::clone(keyring), stop.clone())));
-    spawn(Box::pin(load_known_repositories(services, stop.clone())));
+    // One-off tasks at start-up.
+    spawn(until(stop, first_signing_key::run(Arc::clone(meta), Arc::clone(snapshots), Arc::clone(keyring))));
+    spawn(until(stop, known_repositories::load(Arc::clone(meta), snapshots.current(), Arc::clone(client))));
 
-    // Record and report.
-    recording_tasks(services, inputs.audit_tasks, stop).into_iter().for_each(spawn);
-    spawn(Box::pin(credential_alerts::run(
-        inputs.refusals,
-        Arc::clone(&services.audit),
-        Arc::clone(clock),
-        stop.clone(),
-    )));
-    spawn(Box::pin(expiry_watch::run(
-        services.expiries.clone(),
-        Arc::clone(snapshots),
-        Arc::clone(clock),
-        stop.clone(),
-    )));
-    spawn(Box::pin(Arc::clone(clock_check).run(stop.clone())));
-    spawn(Box::pin(Arc::clone(&services.backups).run(stop.clone())));
+    // Tasks that write the audit log, statistics and backups, and that warn about credentials and clocks.
+    for task in recording_tasks(services, inputs.audit_tasks, stop) {
+        spawn(task);
+    }
+    spawn(until(stop, credential_alerts::run(inputs.refusals, Arc::clone(&services.audit), Arc::clone(clock))));
+    spawn(until(stop, expiry_watch::run(services.expiries.clone(), Arc::clone(snapshots), Arc::clone(clock))));
+    spawn(until(stop, Arc::clone(clock_check).run()));
+    spawn(until(stop, Arc::clone(&services.backups).run()));
 
-    // Remove and add content.
-    spawn(Box::pin(daily_sweep::run(Arc::clone(meta), Arc::clone(clock_check), stop.clone())));
-    spawn(Box::pin(cleaner(services).run(stop.clone())));
-    spawn(Box::pin(space_manager(services, inputs.audit_retention).run(stop.clone())));
-    spawn(Box::pin(warm_up_schedule(services).run(stop.clone())));
+    // Tasks that delete old cache content, and that download images on a schedule.
+    spawn(until(stop, daily_sweep_timer::run(Arc::clone(meta), Arc::clone(clock_check))));
+    spawn(until(stop, age_limits(services).run()));
+    spawn(until(stop, entry_quota(services).run()));
+    spawn(until(stop, space_manager(services, inputs.audit_retention).run()));
+    spawn(until(stop, warm_up_schedule(services).run()));
     tasks
 }
 
-/// The tasks whose work grows with the pulls. They are compiled in this crate, which is optimised.
+/// Creates the background tasks that record requests, whose work grows with the number of pulls. This function must not
+/// be inlined: its tasks are then compiled in this optimised crate, and not in the binary's unoptimised one.
 fn recording_tasks(services: &Services, audit: AuditTasks, stop: &CancellationToken) -> [BoxFuture<'static, ()>; 5] {
-    // The statistics stop after the audit log, whose writer counts the last requests.
+    // The statistics task stops after the audit log, because the audit writer still adds the last requests to the
+    // statistics.
     let counted = CancellationToken::new();
     [
         Box::pin(Arc::clone(&services.usage).run(stop.clone())),
@@ -97,10 +97,12 @@ fn update_caches(
         let purged = match changed {
             Some(Changed::Tag(entry, row)) => {
                 lister.tag_changed(&entry, &row);
-                return metadata.tag_changed(entry, *row);
+                metadata.tag_changed(entry, *row);
+                return;
             }
             Some(Changed::Evicted(entries)) => {
-                return metadata.forget_evicted(&entries, |id| snapshots.current().upstream(id));
+                metadata.forget_evicted(&entries, |id| snapshots.current().upstream(id));
+                return;
             }
             Some(Changed::Purged(entry)) => Some(entry.upstream),
             _ => None,
@@ -110,20 +112,8 @@ fn update_caches(
     }
 }
 
-fn renew_passwords(services: &Services, stop: CancellationToken) -> impl Future<Output = ()> + use<> {
-    let (client, snapshots) = (Arc::clone(&services.fetch.client), Arc::clone(&services.fetch.snapshots));
-    async move {
-        stop.run_until_cancelled(client.passwords().run(&snapshots, client.metrics())).await;
-    }
-}
-
-fn load_known_repositories(services: &Services, stop: CancellationToken) -> impl Future<Output = ()> + use<> {
-    let meta = Arc::clone(&services.meta);
-    let client = Arc::clone(&services.fetch.client);
-    let snapshot = services.fetch.snapshots.current();
-    async move {
-        stop.run_until_cancelled(known_repositories::load(&*meta, &snapshot, &client)).await;
-    }
+async fn renew_passwords(client: Arc<UpstreamClient>, snapshots: Arc<Snapshots>) {
+    client.passwords().run(&snapshots, client.metrics()).await;
 }
 
 fn fleet_reporter(services: &Services) -> FleetReporter {
@@ -131,24 +121,38 @@ fn fleet_reporter(services: &Services) -> FleetReporter {
     FleetReporter {
         metadata,
         client,
-        metrics: metrics.cluster,
-        load: metrics.load,
+        metrics: metrics.cache,
+        requests: metrics.requests,
         clock: Arc::clone(&services.fetch.clock),
         draining: services.health.draining().clone(),
         objects,
-        disk: services.fetch.store.disk_tier().cloned(),
+        disk: services.fetch.disk.clone(),
         identity: dialer.identity().cloned(),
         failures: Arc::clone(&services.failures),
     }
 }
 
-fn cleaner(services: &Services) -> Cleaner {
-    Cleaner {
+fn until(stop: &CancellationToken, task: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'static, ()> {
+    Box::pin(stop.clone().run_until_cancelled_owned(task).map(drop))
+}
+
+fn age_limits(services: &Services) -> AgeLimits {
+    AgeLimits {
         meta: Arc::clone(&services.meta),
         usage: Arc::clone(&services.usage),
         audit: Arc::clone(&services.audit),
         clock_check: Arc::clone(&services.clock_check),
-        metrics: services.fetch.metrics.space.clone(),
+        metrics: services.fetch.metrics.upkeep.clone(),
+        protected: services.config.space.protected_images.clone(),
+    }
+}
+
+fn entry_quota(services: &Services) -> EntryQuota {
+    EntryQuota {
+        meta: Arc::clone(&services.meta),
+        usage: Arc::clone(&services.usage),
+        clock_check: Arc::clone(&services.clock_check),
+        metrics: services.fetch.metrics.upkeep.clone(),
         objects: Arc::clone(&services.fetch.objects),
         entries_per_group: services.config.limits.entries_per_group,
     }
@@ -160,10 +164,11 @@ fn space_manager(services: &Services, audit: AuditRetention) -> SpaceManager {
         audit,
         meta: Arc::clone(&services.meta),
         store,
+        disk: services.fetch.disk.clone(),
         objects,
         session,
         snapshots,
-        metrics: metrics.space,
+        metrics: metrics.upkeep,
         scrubber: Arc::clone(&services.scrubber),
         settings: services.config.space.clone(),
         url_expiry: services.config.redirects.as_ref().map_or(Duration::ZERO, |redirects| redirects.expiry),

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use roadstead_base::config::Timeouts;
-use roadstead_base::metadata::configuration_watch::Snapshots;
-use roadstead_cache::cluster::leases::Session;
+use roadstead_base::metrics::{Meter, Running};
+use roadstead_cache::cluster::session::Session;
 use roadstead_cache::fetch::blobs::{BlobReader, Blobs, FarRanges};
 use roadstead_cache::fetch::content_access::ContentAccessChecker;
 use roadstead_cache::fetch::coordinator::{Coordinator, Follower, Leader, LeaseAcquirer};
@@ -14,24 +14,59 @@ use roadstead_cache::fetch::other_regions::Regions;
 use roadstead_cache::fetch::record::Recorder;
 use roadstead_cache::fetch::spool::SpoolSpace;
 use roadstead_cache::metadata_cache::MetadataCache;
+use roadstead_cache::metrics::CacheMetrics;
 use roadstead_cache::resolve::Resolver;
 use roadstead_cache::stored_objects::StoredObjects;
+use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::metadata::MetaStore;
+use roadstead_records::metrics::{RecordMetrics, RegistryMetrics};
 use roadstead_rpc::Dialer;
 use roadstead_storage::blob::BlobStore;
-use roadstead_storage::parallel_ranges::ParallelRanges;
+use roadstead_storage::disk_tier::DiskTier;
+use roadstead_upkeep::metrics::UpkeepMetrics;
 use roadstead_upstream::UpstreamClient;
+use roadstead_upstream::metrics::UpstreamMetrics;
+use roadstead_upstream::parallel_ranges::ParallelRanges;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::metrics::Metrics;
+use crate::pull::metrics::PullMetrics;
 
-/// The services that are created first. Only the assembly of the gateway sees them together.
+/// The metrics of all crates of a gateway.
+#[derive(Clone)]
+pub(super) struct Metrics {
+    pub(super) cache: CacheMetrics,
+    pub(super) pulls: PullMetrics,
+    pub(super) records: RecordMetrics,
+    pub(super) registries: RegistryMetrics,
+    pub(super) upkeep: UpkeepMetrics,
+    pub(super) upstreams: UpstreamMetrics,
+    /// Counts the running client requests. The gateway reports this number to the cluster.
+    pub(super) requests: Running,
+}
+
+impl Metrics {
+    pub(super) fn new(meter: &Meter) -> Self {
+        Self {
+            cache: CacheMetrics::new(meter),
+            pulls: PullMetrics::new(meter),
+            records: RecordMetrics::new(meter),
+            registries: RegistryMetrics::default(),
+            upkeep: UpkeepMetrics::new(meter),
+            upstreams: UpstreamMetrics::default(),
+            requests: Running::default(),
+        }
+    }
+}
+
+/// The services from which the resolver and the download components are built. Only the code that assembles the gateway
+/// holds all of them; each component gets those that it uses.
 #[derive(Clone)]
 pub(super) struct FetchServices {
     pub(super) client: Arc<UpstreamClient>,
     pub(super) store: Arc<dyn BlobStore>,
+    pub(super) disk: Option<Arc<DiskTier>>,
     pub(super) regions: Arc<Regions>,
     pub(super) objects: Arc<StoredObjects>,
     pub(super) metadata: Arc<MetadataCache>,
@@ -52,7 +87,7 @@ impl FetchServices {
         let takeover = self.timeouts.takeover;
         let manifests =
             Manifests { client, store, regions, metadata, session, snapshots, recorder, clock, takeover, memory };
-        Resolver::new(Arc::new(manifests), self.metrics.tags.clone(), self.timeouts, self.tasks.clone())
+        Resolver::new(Arc::new(manifests), self.metrics.cache.clone(), self.timeouts, self.tasks.clone())
     }
 
     pub(super) fn blobs(&self, meta: Arc<dyn MetaStore>, space: SpoolSpace, ranges: Option<ParallelRanges>) -> Blobs {
@@ -77,18 +112,20 @@ impl FetchServices {
 
         let draining = CancellationToken::new();
         let Self { dialer, session, snapshots, .. } = self.clone();
-        let metrics = self.metrics.downloads.clone();
+        let metrics = self.metrics.cache.clone();
         let follower =
             Follower { dialer, session, snapshots, access: Arc::clone(access), metrics, draining: draining.clone() };
 
         let Self { client, regions, metadata, store, recorder, session, objects, timeouts, .. } = self.clone();
-        let (access, metrics) = (Arc::clone(access), self.metrics.downloads.clone());
+        let access = Arc::clone(access);
+        let metrics = self.metrics.cache.clone();
         let leader = Leader {
             client,
             ranges,
             regions,
             metadata,
             store,
+            disk: self.disk.clone(),
             recorder,
             access,
             session,

@@ -4,12 +4,11 @@ mod api_services;
 mod background_tasks;
 mod components;
 mod fetch_services;
-mod metrics;
 mod provider_sign_in;
 mod public_handler;
 mod services;
-mod sign_out;
 mod web_interface;
+mod web_sessions;
 
 use std::io;
 use std::sync::Arc;
@@ -34,34 +33,33 @@ pub use self::provider_sign_in::ProviderSignIn;
 use self::public_handler::PublicHandler;
 use self::services::{Services, TaskInputs};
 pub use self::web_interface::Backend;
-use crate::health;
+use crate::readiness_and_liveness;
 use roadstead_access::authentication::challenge::PublicUrl;
 use roadstead_base::config::Config;
 use roadstead_base::headers::client_address::TrustedProxies;
 use roadstead_base::http_server::{self, Listener, ListenerTransport, RequestHandler, ServerCertificate};
-use roadstead_base::metrics::load::Load;
+use roadstead_base::metrics::Running;
 use roadstead_cache::fetch::peer_service::PeerService;
-use roadstead_cache::upkeep::store_space::OwnerError;
-pub use sign_out::WebSessions;
+use roadstead_upkeep::store_space::OwnerError;
+pub use web_sessions::WebSessions;
 
 pub struct Gateway {
     services: Services,
     task_inputs: TaskInputs,
     public: PublicHandler,
     certificate: Option<ServerCertificate>,
-    /// The peer listener, where other gateways follow downloads.
+    /// The peer listener, from which other gateways stream the blobs that this gateway is downloading.
     peers: Option<Incoming>,
 }
 
 type Incoming = BoxStream<'static, io::Result<Box<dyn Connection>>>;
 
-/// How long connections to other gateways may take to close.
-const PEERS_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a start waits for the owner of the object store. The check is repeated in the background.
+/// How long start-up waits for the check that the object store does not belong to another cluster. The check is
+/// repeated in the background.
 const OWNER_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Gateway {
-    /// Loads the configuration. Sends no request to an upstream.
+    /// Creates a gateway and loads its configuration from the metadata. Sends no request to an upstream.
     pub fn start(config: Config, components: Components) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
             let certificate = components.certificate.clone();
@@ -80,7 +78,7 @@ impl Gateway {
     /// Serves a web interface below `/ui` of the public listener.
     #[must_use]
     pub fn with_web_interface<H: RequestHandler>(mut self, create: impl FnOnce(Backend) -> H) -> Self {
-        let Services { config, fetch, keyring, health, meta, audit, .. } = &self.services;
+        let Services { config, fetch, keyring, meta, audit, .. } = &self.services;
         self.public.pages = Some(Box::new(create(Backend {
             api: Arc::new(self.public.api.clone()),
             keyring: Arc::clone(keyring),
@@ -88,18 +86,17 @@ impl Gateway {
             provider: ProviderSignIn::of(&self.services),
             public_url: PublicUrl::new(config.public_url.clone()),
             clock: Arc::clone(&fetch.clock),
-            draining: health.draining().clone(),
         })));
         self
     }
 
-    /// Lets other gateways follow downloads on this listener.
+    /// Accepts other gateways on this listener, so that they can stream the blobs that this gateway is downloading.
     #[must_use]
     pub fn with_peers(self, listener: TcpListener) -> Self {
         self.with_peers_through(TcpIncoming::from(listener).with_nodelay(Some(true)))
     }
 
-    /// The same for connections of any kind.
+    /// Accepts other gateways from a stream of connections of any type, such as those of a simulated network.
     #[must_use]
     pub fn with_peers_through<IO: Connection>(
         mut self,
@@ -109,9 +106,9 @@ impl Gateway {
         self
     }
 
-    /// Serves both listeners until `stop`, then drains. `/readyz` fails first, and after the drain delay no new
-    /// connections are accepted. Running responses and downloads may finish within the drain timeout. The session is
-    /// closed last.
+    /// Serves the public and the admin listener until `stop` is cancelled, and then shuts down gracefully. `/readyz`
+    /// fails first, and after the drain delay no new connections are accepted. Running responses and downloads may
+    /// finish within the drain timeout. Finally the gateway deregisters from the cluster.
     pub fn serve(
         self,
         listener: impl Listener,
@@ -125,7 +122,8 @@ impl Gateway {
         let Self { services, task_inputs, public, certificate, peers } = self;
         let Services { config, fetch, health, blobs, .. } = &services;
 
-        // Start all that outlasts the public listener.
+        // Start the background tasks, the peer listener and the admin listener. They keep running after the public
+        // listener has closed.
         let background_stop = CancellationToken::new();
         let background_tasks =
             background_tasks::start(&services, task_inputs, Arc::clone(&public.puller.lister), &background_stop);
@@ -135,13 +133,13 @@ impl Gateway {
         let admin = tokio::spawn(http_server::serve(
             admin,
             ListenerTransport { certificate: certificate.clone(), proxies: None },
-            Arc::new(health::AdminHandler::new(health)),
-            Load::default(),
+            Arc::new(readiness_and_liveness::AdminHandler::new(health)),
+            Running::default(),
             admin_stop.clone(),
             limits::CONNECTION_IDLE,
         ));
 
-        // Serve clients until the stop, and during the drain.
+        // Serve clients until `stop` is cancelled and the graceful shutdown has ended.
         let closed = CancellationToken::new();
         let prefetcher = public.puller.prefetcher.clone();
         let drain = async {
@@ -149,37 +147,42 @@ impl Gateway {
             info!(delay = ?config.drain_delay, timeout = ?config.drain_timeout, "draining");
             health.drain();
             // Prefetching stops first: a drain must not begin downloads that no client has requested.
-            prefetcher.iter().for_each(|prefetcher| prefetcher.stop());
+            if let Some(prefetcher) = &prefetcher {
+                prefetcher.stop();
+            }
             tokio::time::sleep(config.drain_delay).await;
             let deadline = Instant::now() + config.drain_timeout;
             services.stories.connections_close_at(deadline);
             closed.cancel();
-            blobs.drain();
+            blobs.downloads.drain();
             deadline
         };
         let transport = ListenerTransport { certificate, proxies: TrustedProxies::of(&config.trusted_proxies) };
-        let load = fetch.metrics.load.clone();
+        let requests = fetch.metrics.requests.clone();
         let served =
-            http_server::serve(listener, transport, Arc::new(public), load, closed.clone(), config.drain_timeout);
+            http_server::serve(listener, transport, Arc::new(public), requests, closed.clone(), config.drain_timeout);
         let ((), deadline) = tokio::join!(served, drain);
 
-        // Wait for downloads, then for the gateways that follow them. A gateway that takes a download over is notified on the peer
-        // listener.
+        // Wait for the running downloads, then for the other gateways that stream them. The listener for other gateways
+        // closes only after the downloads have ended, because it is used to tell them to take over a download.
         fetch.tasks.close();
         if tokio::time::timeout_at(deadline, fetch.tasks.wait()).await.is_err() {
             warn!("downloads are still running at the end of the drain timeout: they are aborted");
-            blobs.abort();
+            blobs.downloads.abort();
         }
         peers_stop.cancel();
         if let Some(peers) = peers
-            && tokio::time::timeout_at(deadline.max(Instant::now() + PEERS_CLOSE_TIMEOUT), peers).await.is_err()
+            && tokio::time::timeout_at(deadline.max(Instant::now() + limits::LAST_REQUEST_TIMEOUT), peers)
+                .await
+                .is_err()
         {
             warn!(
                 "other gateways still follow downloads of this one at the end of the drain timeout: their connections are closed"
             );
         }
 
-        // Close the session. Probes are answered until the end.
+        // Stop the background tasks, which deregisters the gateway from the cluster. The admin listener stops last, so
+        // that health probes are answered until the end.
         background_stop.cancel();
         background_tasks.close();
         background_tasks.wait().await;
@@ -190,7 +193,8 @@ impl Gateway {
     }
 }
 
-/// Serves other gateways until `stop`.
+/// Starts the gRPC server from which other gateways stream this gateway's running downloads. It runs until `stop` is
+/// cancelled.
 fn serve_peers(services: &Services, incoming: Incoming, stop: CancellationToken) -> JoinHandle<()> {
     let identity = services.fetch.dialer.identity();
     let service = PeerService {

@@ -8,7 +8,7 @@ use roadstead_access::authentication::web_session;
 use roadstead_access::identity_providers::code_flow::{Attempt, CodeFlow, SignInError};
 use roadstead_base::headers::client_address::ClientNetwork;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
-use roadstead_base::metadata::configuration_watch::Snapshots;
+use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::limits;
@@ -18,7 +18,7 @@ use url::Url;
 
 use super::services::Services;
 
-/// One client must not take all requests to the provider's token endpoint.
+/// Limit on the concurrent sign-ins from one client address, so that one client cannot use up all `SIGN_INS_MAX` slots.
 const SIGN_INS_OF_A_CLIENT_MAX: usize = 2;
 const SIGN_INS_MAX: usize = 1024;
 
@@ -49,13 +49,15 @@ impl ProviderSignIn {
         self.flow.provider(&snapshot).ok().map(|provider| provider.settings.name.as_str().to_owned())
     }
 
-    /// Returns where to send the browser, and what it must keep until it returns to `redirect_uri`.
+    /// Returns the provider's URL to redirect the browser to, and the state that the browser must keep until it returns
+    /// to `redirect_uri`.
     pub async fn begin(&self, redirect_uri: String) -> Result<(Url, Attempt), SignInError> {
         let snapshot = self.snapshots.current();
         self.flow.begin(redirect_uri, &snapshot).await.inspect_err(log)
     }
 
-    /// Returns a token for the length of a session. Refused codes are audited like wrong tokens.
+    /// Exchanges the authorisation code for a token that is valid for one web session. A refused code is written to the
+    /// audit log as a failed sign-in.
     pub async fn finish(
         &self,
         attempt: &Attempt,

@@ -12,18 +12,18 @@ use roadstead_base::headers::client_address::TrustedProxies;
 use roadstead_base::headers::loop_detection::{self, ClusterNames, LoopDetected};
 use roadstead_base::http_server::{IncomingRequest, RequestHandler};
 use roadstead_base::oci::pull_path::{ApiBase, NO_REGISTRY};
+use roadstead_cache::cooldown_downloads::HeldImages;
 use roadstead_cache::fetch::prefetch::Prefetcher;
-use roadstead_cache::held_images::HeldImages;
 use roadstead_cache::listing::Lister;
-use roadstead_cache::shared_layers::SharedContent;
+use roadstead_cache::record_use_of_shared_layers::SharedContent;
 use roadstead_proto::configuration::prefix::Prefix;
 
 use super::api_services::api_services;
 use super::fetch_services::FetchServices;
 use super::services::Services;
 use super::web_interface::is_for_pages;
-use crate::health;
 use crate::pull::{PullAuthorizer, Puller, UnfinishedRequests};
+use crate::readiness_and_liveness;
 use crate::token_endpoint::TokenEndpoint;
 
 /// Handles requests on the public listener. Pulls do not go through a router, which would cost as much as a pull from
@@ -46,7 +46,7 @@ impl PublicHandler {
             token_endpoint: Arc::new(token_endpoint(services)),
             api: Api::new(api_services(services)),
             pages: None,
-            probes: health::probes(Arc::clone(&services.health)),
+            probes: readiness_and_liveness::probes(Arc::clone(&services.health)),
             proxies: TrustedProxies::of(&services.config.trusted_proxies),
             cluster_names: services.keyring.cluster_names(),
         }
@@ -75,9 +75,9 @@ fn puller(services: &Services) -> Puller {
         blobs: Arc::clone(&services.blobs),
         prefetcher: config.prefetch.map(|settings| {
             let FetchServices { clock, tasks, .. } = fetch.clone();
-            Prefetcher::new(Arc::clone(&services.blobs), clock, metrics.prefetches.clone(), tasks, settings)
+            Prefetcher::new(Arc::clone(&services.blobs), clock, metrics.cache.clone(), tasks, settings)
         }),
-        steering: Arc::clone(&services.warm_up.steering),
+        pins_and_cooldowns: Arc::clone(&services.warm_up.pins_and_cooldowns),
         metadata: Arc::clone(&fetch.metadata),
         held: HeldImages::new(Arc::clone(&services.warm_up), Arc::clone(&clock)),
         shared: SharedContent::new(Arc::clone(&services.warm_up), clock),
@@ -117,7 +117,8 @@ impl RequestHandler for PublicHandler {
 }
 
 impl PublicHandler {
-    /// The address by number of a request to `/PREFIX/v2` or to its token endpoint, and the prefix.
+    /// Rewrites a request for `/PREFIX/v2…`, or for the token endpoint below `/PREFIX`, to the path that names the
+    /// virtual registry by its id. Returns the new URI and the prefix, or `None` for other paths.
     fn by_number(&self, uri: &Uri) -> Option<(Uri, Prefix)> {
         let target = uri.path_and_query()?.as_str().strip_prefix('/')?;
         let (prefix, rest) = target.split_at(target.find('/')?);

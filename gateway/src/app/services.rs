@@ -3,59 +3,58 @@
 use std::sync::Arc;
 
 use roadstead_access::authentication::Authenticator;
-use roadstead_access::identity_providers::Jobs;
+use roadstead_access::identity_providers::IdentityProviders;
 use roadstead_access::identity_providers::code_flow::CodeFlow;
 use roadstead_api_server::has_own_secret;
 use roadstead_base::config::Config;
 use roadstead_base::http_exchange::HttpExchange;
-use roadstead_base::metadata::GrpcMeta;
-use roadstead_base::metadata::configuration_watch::Snapshots;
 use roadstead_base::reference_clock::ReferenceClock;
 use roadstead_base::secrets::encryption::Keyring;
-use roadstead_base::telemetry::expiry::Expiries;
+use roadstead_base::telemetry::expiry_warnings::Expiries;
 use roadstead_cache::cluster::clock_check::ClockCheck;
 use roadstead_cache::cluster::keep_alive_reports::stagger;
-use roadstead_cache::cluster::leases::Session;
+use roadstead_cache::cluster::session::Session;
 use roadstead_cache::fetch::blobs::Blobs;
 use roadstead_cache::fetch::manifests::ManifestMemory;
 use roadstead_cache::fetch::other_regions::Regions;
 use roadstead_cache::fetch::record::Recorder;
 use roadstead_cache::fetch::spool::SpoolSpace;
 use roadstead_cache::metadata_cache::MetadataCache;
+use roadstead_cache::pins_and_cooldowns::PinsAndCooldowns;
 use roadstead_cache::resolve::Resolver;
-use roadstead_cache::steering::Steering;
 use roadstead_cache::stored_objects::StoredObjects;
-use roadstead_cache::upkeep::backups::Backups;
-use roadstead_cache::upkeep::store_space::{BucketOwner, Scrubber};
 use roadstead_cache::warm_up::WarmUp;
+use roadstead_metadata::GrpcMeta;
+use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::metadata::MetaStore;
 use roadstead_proto::metadata::fleet::Registration;
-use roadstead_records::audit::log::AuditLog;
+use roadstead_records::audit::queue::AuditLog;
 use roadstead_records::audit::read::AuditReader;
 use roadstead_records::audit::refused_sign_ins::RefusedSignIns;
 use roadstead_records::audit::segment::SegmentFormat;
 use roadstead_records::audit::{self, AuditRetention, AuditSpace, AuditStorage, AuditTasks};
-use roadstead_records::statistics::{ClientRequestCounter, RecentPulls, Statistics, UsageLog};
+use roadstead_records::statistics::{ClientRequestCounter, Statistics, UsageLog};
 use roadstead_records::story::StoryLog;
 use roadstead_storage::free_space::FreeSpaceFloor;
 use roadstead_storage::object::Segments;
-use roadstead_storage::parallel_ranges::ParallelRanges;
+use roadstead_upkeep::backups::Backups;
+use roadstead_upkeep::store_space::{BucketOwner, Scrubber};
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::authentication::refused_password_backoff::RefusedCredentials;
 use roadstead_upstream::health::cluster_failures::ClusterFailures;
+use roadstead_upstream::parallel_ranges::ParallelRanges;
 use roadstead_upstream::passwords::Passwords;
-use roadstead_upstream::transport::loop_header::NamedExchange;
 use roadstead_upstream::transport::observed_exchange::ObservedExchange;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio_util::task::TaskTracker;
 
 use super::components::{Components, StartError};
-use super::fetch_services::FetchServices;
-use super::metrics::Metrics;
-use crate::health::Health;
+use super::fetch_services::{FetchServices, Metrics};
+use crate::readiness_and_liveness::Health;
 
-/// Memory for all spools together, including the windows and batches of large ones.
+/// Memory budget, in bytes, for the buffers of all running downloads together. It includes the recent bytes that stay
+/// in memory when a large download is buffered in a file.
 const SPOOL_MEMORY_TOTAL: u64 = 64 * 1024 * 1024;
 
 /// The parts that the handlers and the background tasks share.
@@ -80,13 +79,12 @@ pub(super) struct Services {
     pub(super) blobs: Arc<Blobs>,
     pub(super) usage: Arc<UsageLog>,
     pub(super) statistics: Arc<Statistics>,
-    pub(super) recent_pulls: Arc<RecentPulls>,
     pub(super) warm_up: Arc<WarmUp>,
     pub(super) scrubber: Arc<Scrubber>,
     pub(super) backups: Arc<Backups>,
 }
 
-/// The parts that one background task each takes for itself.
+/// Values that are not shared: each is moved into one background task.
 pub(super) struct TaskInputs {
     pub(super) audit_tasks: AuditTasks,
     pub(super) audit_retention: AuditRetention,
@@ -98,10 +96,10 @@ type Refusals = UnboundedReceiver<RefusedCredentials>;
 
 impl Services {
     pub(super) async fn load(config: Config, components: Components) -> Result<(Self, TaskInputs), StartError> {
-        // The configuration, and all that fetches content.
+        // Load the configuration, and create the components that fetch content.
         let clock = Arc::new(ReferenceClock::new(Arc::clone(&components.clock)));
         let metrics = Metrics::new(&components.telemetry.meter());
-        let statistics = Arc::new(Statistics::new(Arc::clone(&components.meta), metrics.audit.clone()));
+        let statistics = Arc::new(Statistics::new(Arc::clone(&components.meta), metrics.records.clone()));
         let (fetch, refusals) = fetch_services(&config, &components, &clock, metrics, Arc::clone(&statistics)).await?;
         let Components { meta, nodes, segments, cluster_objects, identities, keyring, telemetry, .. } = components;
         let resolver = Arc::new(fetch.resolver(ManifestMemory::new(config.limits.manifest_memory)));
@@ -112,7 +110,7 @@ impl Services {
         ));
         let usage = Arc::new(UsageLog::new(&meta, Arc::clone(&fetch.clock), config.region.clone()));
         let warm_up = Arc::new(WarmUp {
-            steering: Arc::new(Steering::new(
+            pins_and_cooldowns: Arc::new(PinsAndCooldowns::new(
                 Arc::clone(&resolver),
                 Arc::clone(&meta),
                 Arc::clone(&fetch.snapshots),
@@ -144,20 +142,15 @@ impl Services {
             warm_up: Arc::clone(&warm_up),
         });
 
-        // What the gateway records and reports.
-        let recent_pulls = Arc::default();
-        let counter = ClientRequestCounter::new(
-            Arc::clone(&statistics),
-            Arc::clone(&recent_pulls),
-            fetch.metrics.registries.clone(),
-        );
+        // Create the audit log, the records of failed pulls and the health checks.
+        let counter = ClientRequestCounter::new(Arc::clone(&statistics), fetch.metrics.registries.clone());
         let (audit_tasks, audit_reader, audit_retention) =
             open_audit(&config, &fetch, counter, segments, &keyring, &clock)?;
         let audit = Arc::clone(&audit_retention.log);
         let name = config.gateway.0.clone();
         let failures = ClusterFailures::new(name, Arc::clone(&fetch.client), Arc::clone(&fetch.clock));
         let stories = Arc::new(story_log(&config, &fetch, &meta));
-        let clock_check = Arc::new(clock_check(&fetch, clock));
+        let clock_check = Arc::new(clock_check(&fetch, Arc::clone(&clock)));
         let expiries = telemetry.expiries().clone();
         let identity = fetch.dialer.identity().cloned();
         let health = Health::new(
@@ -169,8 +162,8 @@ impl Services {
             Arc::clone(&clock_check),
         );
 
-        // Sign-in.
-        let identities = Arc::new(NamedExchange::new(identities, keyring.cluster_names()));
+        // Create the components that authenticate clients.
+        let identities = Arc::new(ObservedExchange { inner: identities, names: keyring.cluster_names(), clock });
         let (authenticator, code_flow) = sign_in(&config, identities, &fetch.clock);
         let refused_sign_ins = RefusedSignIns::new(Arc::clone(&audit), Arc::clone(&fetch.clock));
 
@@ -194,7 +187,6 @@ impl Services {
             blobs,
             usage,
             statistics,
-            recent_pulls,
             warm_up,
             scrubber,
             backups,
@@ -209,8 +201,8 @@ fn sign_in(
     clock: &Arc<dyn Clock>,
 ) -> (Authenticator, Option<Arc<CodeFlow>>) {
     let client = config.oidc_client.clone();
-    let jobs = Jobs::new(Arc::clone(&identities), Arc::clone(clock)).with_web_client(client.clone());
-    (Authenticator::new(jobs), client.map(|client| Arc::new(CodeFlow::new(client, identities, Arc::clone(clock)))))
+    let providers = IdentityProviders::new(Arc::clone(&identities), Arc::clone(clock)).with_web_client(client.clone());
+    (Authenticator::new(providers), client.map(|client| Arc::new(CodeFlow::new(client, identities, Arc::clone(clock)))))
 }
 
 async fn fetch_services(
@@ -239,14 +231,18 @@ async fn fetch_services(
         Arc::clone(&objects),
         Arc::clone(&session),
         Arc::clone(&clock),
-        metrics.downloads.clone(),
+        metrics.cache.clone(),
         tasks.clone(),
     );
-    let inner = Arc::new(NamedExchange::new(Arc::clone(&components.exchange), components.keyring.cluster_names()));
-    let exchange = Arc::new(ObservedExchange { inner, clock: Arc::clone(reference_clock) });
+    let exchange = Arc::new(ObservedExchange {
+        inner: Arc::clone(&components.exchange),
+        names: components.keyring.cluster_names(),
+        clock: Arc::clone(reference_clock),
+    });
     let count = Arc::new(move |row| statistics.add(row));
-    let (known, keyring, secrets) =
-        (Arc::clone(&snapshots), Arc::clone(&components.keyring), config.own_secrets.clone());
+    let known = Arc::clone(&snapshots);
+    let keyring = Arc::clone(&components.keyring);
+    let secrets = config.own_secrets.clone();
     let is_own_secret = Box::new(move |text: &str| has_own_secret(text, &known.current(), &keyring, &secrets));
     let (client, refusals) = UpstreamClient::new(
         exchange,
@@ -265,7 +261,8 @@ async fn fetch_services(
     let context = FetchServices {
         client: Arc::new(client),
         store: Arc::clone(&components.store),
-        regions: Arc::new(Regions::new(components.regions.clone(), metrics.regions.clone())),
+        disk: components.disk.clone(),
+        regions: Arc::new(Regions::new(components.regions.clone(), metrics.cache.clone())),
         objects,
         metadata,
         session,
@@ -280,7 +277,7 @@ async fn fetch_services(
     Ok((context, refusals))
 }
 
-/// Loads the configuration. The labels of the metrics of upstreams and registries change with it.
+/// Loads the configuration, and keeps the metric labels of upstreams and registries in step with its changes.
 async fn load_snapshots(
     components: &Components,
     clock: &Arc<dyn Clock>,
@@ -319,7 +316,8 @@ fn open_audit(
         format: SegmentFormat::new(keyring),
         space: Arc::clone(&space),
         sequence: random_number(),
-        // Images leave more free, so that they never end the log.
+        // The audit log has to leave only half as much disk space free as images do, so that it can still be written
+        // when images have filled the disk.
         floor: FreeSpaceFloor(config.min_free_bytes / 2),
     };
     let opened = audit::open(
@@ -327,35 +325,30 @@ fn open_audit(
         Box::new(counter),
         Arc::clone(&fetch.snapshots),
         Arc::clone(&fetch.clock),
-        fetch.metrics.audit.clone(),
+        fetch.metrics.records.clone(),
     );
     let (log, tasks, reader) = opened.map_err(|source| StartError::Audit { path: config.audit_dir.clone(), source })?;
-    Ok((
-        tasks,
-        reader,
-        AuditRetention { segments, space, log, clock: Arc::clone(clock), metrics: fetch.metrics.audit.clone() },
-    ))
+    Ok((tasks, reader, AuditRetention { segments, space, log, clock: Arc::clone(clock) }))
 }
 
 fn backups(config: &Config, fetch: &FetchServices, owner: BucketOwner, keyring: &Arc<Keyring>) -> Backups {
     let FetchServices { session, clock, metrics, .. } = fetch.clone();
-    Backups::new(owner, session, Arc::clone(keyring), clock, metrics.space, config.backup_interval)
+    Backups::new(owner, session, Arc::clone(keyring), clock, metrics.upkeep, config.backup_interval)
 }
 
 fn story_log(config: &Config, fetch: &FetchServices, meta: &Arc<dyn MetaStore>) -> StoryLog {
     let FetchServices { snapshots, clock, metrics, .. } = fetch.clone();
-    StoryLog::new(config.gateway.0.clone(), Arc::clone(meta), snapshots, clock, metrics.stories)
+    StoryLog::new(config.gateway.0.clone(), Arc::clone(meta), snapshots, clock, metrics.records)
 }
 
 fn clock_check(fetch: &FetchServices, clock: Arc<ReferenceClock>) -> ClockCheck {
     let FetchServices { session, store, client, snapshots, metrics, .. } = fetch.clone();
     let asked_at = tokio::sync::Mutex::default();
-    ClockCheck { clock, session, store, client, snapshots, metrics: metrics.cluster, asked_at }
+    ClockCheck { clock, session, store, client, snapshots, metrics: metrics.cache, asked_at }
 }
 
-/// For names that must be unique. Randomness is available: without it, the process could not have created its secrets.
+/// A random number for names that must be unique. An error of `getrandom` is ignored: without randomness, the process
+/// could not have created its secrets earlier.
 fn random_number() -> u64 {
-    let mut bytes = [0; 8];
-    let _ = getrandom::fill(&mut bytes);
-    u64::from_ne_bytes(bytes)
+    getrandom::u64().unwrap_or_default()
 }

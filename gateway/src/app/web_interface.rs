@@ -1,4 +1,5 @@
-//! What a web interface is given, and which requests it answers. The pages are in the crate `roadstead-ui`.
+//! The services that the web interface gets from the gateway, and which requests it answers. The pages are in the crate
+//! `roadstead-ui`.
 
 use std::sync::Arc;
 
@@ -9,15 +10,14 @@ use roadstead_access::authentication::challenge::PublicUrl;
 use roadstead_base::http_server::RequestHandler;
 use roadstead_base::secrets::encryption::Keyring;
 use roadstead_proto::clock::Clock;
-use tokio_util::sync::CancellationToken;
 
 use super::provider_sign_in::ProviderSignIn;
-use super::sign_out::WebSessions;
+use super::web_sessions::WebSessions;
 
 /// The parts of a gateway that a web interface uses.
 #[derive(Clone)]
 pub struct Backend {
-    /// The management API. Pages read and change nothing in another way.
+    /// The management API. The pages read and change all data through it.
     pub api: Arc<dyn RequestHandler>,
     /// Encrypts cookies, so that every gateway of the cluster can read them.
     pub keyring: Arc<Keyring>,
@@ -26,11 +26,9 @@ pub struct Backend {
     pub provider: Option<ProviderSignIn>,
     pub public_url: PublicUrl,
     pub clock: Arc<dyn Clock>,
-    /// Cancelled when the gateway drains. Event streams end then, or they would hold up the shutdown.
-    pub draining: CancellationToken,
 }
 
-/// Whether a request is for `/ui`, or that of a browser for `/`.
+/// Whether a request is for the web interface: its path is `/ui` or below, or it is a browser's `GET /`.
 pub(super) fn is_for_pages(head: &Parts) -> bool {
     match head.uri.path() {
         "/" => {

@@ -48,7 +48,7 @@ impl Puller {
         })
     }
 
-    /// Wraps the body of a response, so that the audit log records when it ends.
+    /// Wraps the body of a response, so that the pull is written to the audit log when the body ends.
     pub(super) fn audited(&self, response: PullResponse, pull: Option<AuditedPull>) -> Response {
         let PullResponse { response, cache, upstream, is_image, cause, refusal, warning, redirected_bytes } = response;
         let status = response.status().as_u16();

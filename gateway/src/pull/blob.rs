@@ -12,12 +12,11 @@ use roadstead_base::config::Redirects;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::headers::content_headers::ContentHeaders;
 use roadstead_base::http_server::HasOwnBudget;
-use roadstead_base::metrics::PullMetrics;
 use roadstead_cache::fetch::blob_bytes::{BlobBytes, BlobSource};
 use roadstead_cache::fetch::blobs::Blobs;
 use roadstead_cache::fetch::client_body::ClientBody;
 use roadstead_cache::fetch::prefetch::Prefetcher;
-use roadstead_cache::shared_layers::SharedContent;
+use roadstead_cache::record_use_of_shared_layers::SharedContent;
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::digest::Digest;
@@ -26,8 +25,9 @@ use roadstead_proto::image::name::Reference;
 use roadstead_proto::limits;
 use roadstead_records::statistics::UsageLog;
 
-use super::bucket_redirect::{self, RedirectRequest};
+use super::bucket_redirect;
 use super::error::{PullError, RequestedContent};
+use super::metrics::PullMetrics;
 use super::multipart::Multipart;
 use super::not_found_hint::{fetch_error, image_name};
 use super::range::{self, Selection};
@@ -42,7 +42,8 @@ pub(super) struct BlobResponder<'a> {
     pub(super) usage: &'a UsageLog,
     pub(super) metrics: &'a PullMetrics,
     pub(super) redirects: Option<&'a Redirects>,
-    /// The permit of the request, for the time in which the client reads the body.
+    /// The authorisation of the request. It is checked again if the configuration changes while the client reads the
+    /// body.
     pub(super) ongoing: OngoingPermit,
 }
 
@@ -58,7 +59,8 @@ impl BlobResponder<'_> {
             fetch_error(permit, RequestedContent::Blob, image_name(permit, &Reference::Digest(*digest)), None, error)
         };
         let content_headers = blob_headers(digest);
-        // A client that already has the blob gets a response without a download.
+        // A HEAD request, or a conditional request for a blob that the client already has, needs only the size. No
+        // download is started.
         if method == Method::HEAD || not_modified(headers, &content_headers) {
             let (size, status) = self.blobs.size(permit, digest).await.map_err(failed)?;
             let head = head(&content_headers, status, size);
@@ -74,7 +76,7 @@ impl BlobResponder<'_> {
             None => Selection::Whole,
             Some(ranges) => self.select(permit, digest, &mut source, ranges).await?,
         };
-        // An object store serves one range per request.
+        // A request for several ranges is never redirected, because an object store serves only one range per request.
         if !matches!(selection, Selection::Parts(_))
             && let Some(redirected) = self.redirected(permit, digest, &source, request).await
         {
@@ -92,7 +94,8 @@ impl BlobResponder<'_> {
             Selection::Parts(parts) => parts.clone(),
         };
         let (source, bytes) = ClientBody::open(self.blobs, &self.ongoing, source, ranges).await.map_err(failed)?;
-        // Only the end of a download waits for the digest check.
+        // While a blob is being downloaded, only its last bytes are held back until the digest is verified. A range may
+        // thus contain unverified bytes, and HTTP caches must not store it.
         let is_unverified = !matches!(selection, Selection::Whole) && source.object().is_none();
         let mut response = self.render(digest, head(&content_headers, source.status, size), selection, bytes, uri);
         if is_unverified {
@@ -111,8 +114,9 @@ impl BlobResponder<'_> {
         source: &mut BlobSource,
         ranges: &str,
     ) -> Result<Selection, PullError> {
-        // `Content-Range` needs the size, which a chunked download does not state. containerd checks only the first of its
-        // parallel responses for a 206, and another gateway may have sent that one.
+        // `Content-Range` needs the blob's size, so it is looked up if a chunked upstream response did not state it.
+        // Answering with the whole blob instead is not safe. containerd requests several ranges in parallel and checks
+        // only the first response for a 206, which another gateway may have sent.
         if source.size.is_none()
             && let Ok((Some(size @ 1..), _)) = Box::pin(self.blobs.size(permit, digest)).await
         {
@@ -120,13 +124,15 @@ impl BlobResponder<'_> {
         }
         let Some(size) = source.size else { return Ok(Selection::Whole) };
         let selection = range::select(Some(ranges), size).map_err(|range::Unsatisfiable| PullError::Range { size })?;
-        // After a 206 for `bytes=0-`, containerd requests the rest in parts. They cannot arrive sooner than the download, and if
-        // there is no room to keep the blob, each of them downloads it again.
+        // If a request for `bytes=0-` is for a large blob that is still being downloaded, it is answered with 200
+        // instead of 206. After a 206, containerd would request the rest in parallel ranges. Those cannot arrive sooner
+        // than the download, and if there is no room to keep the blob, each range would download it again.
         let is_large_download = source.object().is_none() && size > limits::SPOOL_MEMORY_PER_DOWNLOAD;
         Ok(if is_large_download && selection == Selection::Part(0..size) { Selection::Whole } else { selection })
     }
 
-    /// The response with the selected part of a blob. `whole` is the head for all of it.
+    /// Builds the response with the selected part of a blob. `whole` describes the headers of a response with the whole
+    /// blob.
     fn render(
         &self,
         digest: &Digest,
@@ -177,7 +183,7 @@ impl BlobResponder<'_> {
         }
     }
 
-    /// Redirects the client to the object store, if the rules apply to it and the blob is stored.
+    /// Redirects the client to the object store, if the redirect settings apply to the request and the blob is stored.
     async fn redirected(
         &self,
         permit: &Permit,
@@ -185,9 +191,8 @@ impl BlobResponder<'_> {
         source: &BlobSource,
         request: RequestHead<'_>,
     ) -> Option<PullResponse> {
-        let redirect_request =
-            RedirectRequest { method: &request.head.method, client: request.client, size: source.size };
-        let rules = bucket_redirect::decide(self.redirects, redirect_request)?;
+        let RequestHead { head: Parts { method, .. }, client, .. } = request;
+        let rules = self.redirects.filter(|rules| bucket_redirect::applies(rules, method, client, source.size))?;
         let url = self.blobs.reader.presign(source, rules.expiry).await?;
         let response = redirected(&head(&blob_headers(digest), source.status, None), &url)?;
         self.record_use(permit, digest, source.upstream);

@@ -1,4 +1,4 @@
-//! Decides whether a client is redirected to the object store for a blob (pure).
+//! Decides whether a client is redirected to the object store for a blob. Does no I/O.
 //!
 //! Redirects lead only to the gateway's own object store. An upstream's address or token is never given to clients. The
 //! caller checks whether the blob is stored, and whether the store can sign URLs.
@@ -8,22 +8,11 @@ use std::net::IpAddr;
 use http::Method;
 use roadstead_base::config::Redirects;
 
-/// The properties of a request that decide about a redirect.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct RedirectRequest<'a> {
-    pub(super) method: &'a Method,
-    pub(super) client: IpAddr,
-    /// Bytes of the whole blob, if known, also for a request of a part.
-    pub(super) size: Option<u64>,
-}
-
-/// The redirect rules, if they apply to this request.
-pub(super) fn decide<'a>(redirects: Option<&'a Redirects>, request: RedirectRequest<'_>) -> Option<&'a Redirects> {
-    let rules = redirects?;
-    let is_listed = |client: IpAddr| rules.networks.iter().any(|network| network.contains(&client));
-    let is_large = request.size.is_some_and(|size| size >= rules.min_size);
+/// Whether the redirect rules apply to a request. `size` is that of the whole blob, even if the request is for a range.
+pub(super) fn applies(rules: &Redirects, method: &Method, client: IpAddr, size: Option<u64>) -> bool {
+    let is_large = size.is_some_and(|size| size >= rules.min_size);
     // HEAD requests are not redirected: they are cheap, and a signed URL is valid for one method only.
-    (request.method == Method::GET && is_large && is_listed(request.client)).then_some(rules)
+    method == Method::GET && is_large && rules.networks.iter().any(|network| network.contains(&client))
 }
 
 #[cfg(test)]
@@ -38,8 +27,7 @@ mod tests {
     }
 
     fn is_redirected(method: Method, client: &str, size: Option<u64>) -> bool {
-        let request = RedirectRequest { method: &method, client: client.parse().expect("an address"), size };
-        decide(Some(&rules()), request).is_some()
+        applies(&rules(), &method, client.parse().expect("an address"), size)
     }
 
     #[test]
@@ -55,8 +43,5 @@ mod tests {
             assert_eq!(is_redirected(Method::GET, client, size), expected, "{client} {size:?}");
             assert!(!is_redirected(Method::HEAD, client, size));
         }
-        let request =
-            RedirectRequest { method: &Method::GET, client: "10.1.2.3".parse().expect("an address"), size: Some(5000) };
-        assert!(decide(None, request).is_none());
     }
 }

@@ -40,12 +40,13 @@ pub(super) enum PullError {
     },
     /// The identity provider is unreachable.
     IdentityUnavailable,
-    /// The token may have been revoked: the metadata has been unreachable for too long.
+    /// The client's token cannot be trusted: this gateway has been cut off from the metadata for so long that it may
+    /// have missed a revocation.
     Disconnected,
     UnknownRegistry,
-    /// No upstream serves the host in the name.
+    /// The image name begins with a host, such as `quay.io/`, that no upstream serves.
     UnknownHost(Namespace, RegistryId),
-    /// The same for `ns`.
+    /// No upstream serves the host in the `ns` query parameter, which containerd sends to mirrors.
     UnknownNamespace {
         registry_id: RegistryId,
         registry: Arc<Label>,
@@ -57,14 +58,15 @@ pub(super) enum PullError {
         name: String,
         denial: Arc<Denial>,
     },
-    /// `name` is the requested image; `hint` suggests a correction.
+    /// The content could not be fetched. `name` is the requested image, and `hint` suggests a correction to the user.
     Fetch {
         content: RequestedContent,
         name: String,
         hint: Option<String>,
         error: FetchError,
     },
-    /// The last upstream answered with a 404 that may be a proxy's. It is a fault, and the client gets its status.
+    /// The last upstream answered 404, but the response looks as if it came from a proxy in front of the registry. The
+    /// content may therefore exist, so the client gets a 404 with `Retry-After`.
     UnprovenNotFound {
         content: RequestedContent,
         name: String,
@@ -75,7 +77,7 @@ pub(super) enum PullError {
     },
     /// The client has reached its limit of unfinished requests.
     TooManyRequests,
-    /// The request has already passed through this cluster.
+    /// The request has already passed through this cluster, so one of the upstreams leads back to it.
     Loop,
 }
 
@@ -104,7 +106,7 @@ enum OciCode {
     Unauthorized,
     Unavailable,
     Unsupported,
-    /// A code from an upstream.
+    /// An error code that an upstream has sent, passed on unchanged.
     #[serde(untagged)]
     Upstream(String),
 }
@@ -148,7 +150,9 @@ impl PullError {
         matches!(self, Self::SignIn { .. } | Self::IdentityUnavailable | Self::Disconnected)
     }
 
-    /// Why the upstreams of the permit have not served the content.
+    /// The error as a `FetchError`, for deciding whether to try the image under another repository name. A denial by a
+    /// rule counts as "not found", unless it is only temporary. `None` for errors that have nothing to do with
+    /// fetching.
     pub(super) fn fetch_error(&self) -> Option<FetchError> {
         match self {
             Self::Fetch { error, .. } | Self::UnprovenNotFound { error, .. } => Some(error.clone()),
@@ -157,7 +161,7 @@ impl PullError {
         }
     }
 
-    /// The error as a step of a pull.
+    /// Describes the error for the diagnostic record of the failed pull, which `roadstead why` shows.
     pub(super) fn step(&self) -> Step {
         let cause = match self {
             Self::Denied { denial, .. } => return steps::denied(denial),
@@ -175,7 +179,7 @@ impl PullError {
         Step::failure(cause, format!("The request is refused: {}.", describe(self).message))
     }
 
-    /// The cause for the audit log.
+    /// The reason for the failure, as written to the audit log. `None` if the status code says enough.
     pub(super) fn cause(&self) -> Option<String> {
         match self {
             Self::Fetch { error, .. } | Self::UnprovenNotFound { error, .. } => Some(error.cause()),
@@ -197,7 +201,8 @@ pub(super) fn render(error: &PullError, id: &HeaderValue) -> Response {
     let body = serde_json::to_vec(&body).unwrap_or_default();
     let mut response = Response::new(Body::from(body));
     *response.status_mut() = status;
-    // Of a server error, docker and containerd print only the status line.
+    // For a 5xx response, docker and containerd print only the status line, so the request id goes into the reason
+    // phrase too.
     if let Some(reason) = status.canonical_reason().filter(|_| status.is_server_error())
         && let Ok(phrase) = ReasonPhrase::try_from(format!("{reason} (request {id})"))
     {
@@ -274,7 +279,8 @@ fn describe(error: &PullError) -> ErrorResponse {
         PullError::UnprovenNotFound { content, name, error } => {
             let message =
                 format!("{name} may exist: {error}, but like a proxy or a registry in maintenance; try again");
-            // By this header, a Roadstead that pulls from this one reads the response as a fault too.
+            // `Retry-After` marks the 404 as doubtful. Another Roadstead that uses this one as its upstream then treats
+            // it as a failure, and not as "not found".
             ErrorResponse { message, ..fetch(*content, name, None, &FetchError::NotFound) }.retry_after(None)
         }
         PullError::Fetch { content, name, hint, error } => fetch(*content, name, hint.as_deref(), error),
@@ -310,7 +316,8 @@ fn route(error: &RouteError) -> ErrorResponse {
         RouteError::Name(error) => {
             let (status, code) = match error {
                 NameError::Repository => (StatusCode::BAD_REQUEST, OciCode::NameInvalid),
-                // An invalid tag cannot name a manifest, and the conformance suite expects this status.
+                // A malformed tag gets 404 and not 400: no manifest can have such a tag, and the OCI conformance suite
+                // expects this status.
                 NameError::Tag => (StatusCode::NOT_FOUND, OciCode::ManifestUnknown),
                 NameError::Digest(_) => (StatusCode::BAD_REQUEST, OciCode::DigestInvalid),
             };
@@ -357,7 +364,7 @@ fn fetch(content: RequestedContent, name: &str, hint: Option<&str>, error: &Fetc
             let message = match error {
                 FetchError::Withdrawn { .. } => format!(
                     "{label} {name}: {error}; if the image has moved to another upstream, delete the cache entries of this \
-                     upstream with `roadstead cache delete`"
+                     upstream with `roadstead image delete`"
                 ),
                 _ => {
                     let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();

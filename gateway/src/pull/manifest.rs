@@ -9,16 +9,16 @@ use http::header::WARNING;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method};
 use roadstead_access::authorization::Permit;
-use roadstead_base::metrics::PullMetrics;
+use roadstead_cache::cooldown_downloads::HeldImages;
 use roadstead_cache::fetch::prefetch::{Prefetcher, Scope};
-use roadstead_cache::held_images::HeldImages;
-use roadstead_cache::shared_layers::SharedContent;
-use roadstead_cache::steering::{ServeError, Served, Steering};
+use roadstead_cache::pins_and_cooldowns::{PinsAndCooldowns, ServeError, Served};
+use roadstead_cache::record_use_of_shared_layers::SharedContent;
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::image::name::Reference;
 use roadstead_records::statistics::UsageLog;
 
 use super::error::{PullError, RequestedContent};
+use super::metrics::PullMetrics;
 use super::not_found_hint::{fetch_error, hint, image_name};
 use super::range::{self, Selection};
 use super::request::PullResponse;
@@ -26,7 +26,7 @@ use super::respond::{ResponseHead, not_modified, respond, unchanged};
 
 /// Responds to requests for manifests.
 pub(super) struct ManifestResponder<'a> {
-    pub(super) steering: &'a Steering,
+    pub(super) pins_and_cooldowns: &'a PinsAndCooldowns,
     pub(super) held: &'a HeldImages,
     pub(super) prefetcher: Option<&'a Arc<Prefetcher>>,
     pub(super) shared: &'a SharedContent,
@@ -44,7 +44,7 @@ impl ManifestResponder<'_> {
     ) -> Result<PullResponse, PullError> {
         let other = permit.other_reference(reference);
         let reference = other.as_ref().unwrap_or(reference);
-        let served = self.steering.manifest(permit, reference).await.map_err(|error| {
+        let served = self.pins_and_cooldowns.manifest(permit, reference).await.map_err(|error| {
             let name = image_name(permit, reference);
             match error {
                 ServeError::Fetch(error) => fetch_error(permit, RequestedContent::Manifest, name, hint(permit), error),
@@ -63,7 +63,7 @@ impl ManifestResponder<'_> {
     ) -> Option<Result<PullResponse, PullError>> {
         let other = permit.other_reference(reference);
         let reference = other.as_ref().unwrap_or(reference);
-        let served = self.steering.in_memory(permit, reference)?;
+        let served = self.pins_and_cooldowns.in_memory(permit, reference)?;
         Some(self.render(permit, reference, served, &head.method, &head.headers))
     }
 
@@ -117,7 +117,8 @@ impl ManifestResponder<'_> {
                 None => respond(&head, manifest.bytes.into()),
                 Some(part) => {
                     let index = |offset| usize::try_from(offset).expect("the part is in memory");
-                    // A slice would keep all bytes in memory, and count only with its own length.
+                    // The range is copied. A `Bytes::slice` would keep the whole manifest in memory, while only the
+                    // length of the slice counts against the memory limit.
                     let body = manifest.bytes[index(part.start)..index(part.end)].to_vec().into();
                     respond(&ResponseHead { size: Some(size), range: Some(part), ..head }, body)
                 }
@@ -135,7 +136,8 @@ impl ManifestResponder<'_> {
     }
 }
 
-/// The part that a `Range` header selects. `None` for the whole manifest, which also answers several ranges (RFC 9110 §14.2).
+/// The part that a `Range` header selects. `None` means that the whole manifest is sent, which is also the response to
+/// a request for several ranges (RFC 9110 §14.2).
 fn part(ranges: &str, size: u64) -> Result<Option<Range<u64>>, PullError> {
     match range::select(Some(ranges), size) {
         Ok(Selection::Part(part)) => Ok(Some(part)),

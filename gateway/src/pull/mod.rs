@@ -3,9 +3,10 @@
 mod audit;
 mod blob;
 mod bucket_redirect;
-mod credentials_check;
+mod challenge_or_deny;
 mod error;
 mod manifest;
+pub(crate) mod metrics;
 mod multipart;
 mod not_found_hint;
 pub mod range;
@@ -14,8 +15,8 @@ mod request;
 mod requests_per_client;
 mod respond;
 pub mod route;
-mod story;
 mod tag_list;
+mod when_story_starts;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -25,42 +26,46 @@ use axum::response::Response;
 use futures::future::maybe_done;
 use http::request::Parts;
 use http::{HeaderName, HeaderValue};
+use roadstead_base::http_server::Authentication;
 use roadstead_proto::image::name::Reference;
 use tracing::{Instrument as _, debug, info, info_span, warn};
 
 use self::blob::BlobResponder;
-pub(crate) use self::credentials_check::PullAuthorizer;
+pub(crate) use self::challenge_or_deny::PullAuthorizer;
 use self::error::{PullError, render};
 use self::manifest::ManifestResponder;
+use self::metrics::PullMetrics;
 use self::request::{OtherImage, PullResponse, RequestHead};
 pub(crate) use self::requests_per_client::UnfinishedRequests;
 use self::requests_per_client::{address_key, client_key};
 use self::route::{Operation, Pull, PullRequest};
-use self::story::PullStory;
+use self::when_story_starts::PullStory;
 use roadstead_access::authentication::Principal;
 use roadstead_access::authentication::challenge::ChallengeReason;
 use roadstead_access::authorization::{OngoingPermit, Permit};
 use roadstead_base::config::Redirects;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::http_server::IncomingRequest;
-use roadstead_base::metrics::{PullMetrics, RegistryMetrics};
+use roadstead_cache::cooldown_downloads::HeldImages;
 use roadstead_cache::fetch::blobs::Blobs;
 use roadstead_cache::fetch::error::FetchError;
 use roadstead_cache::fetch::prefetch::Prefetcher;
-use roadstead_cache::held_images::HeldImages;
 use roadstead_cache::listing::Lister;
 use roadstead_cache::metadata_cache::MetadataCache;
+use roadstead_cache::pins_and_cooldowns::PinsAndCooldowns;
+use roadstead_cache::record_use_of_shared_layers::SharedContent;
+use roadstead_cache::replacements;
 use roadstead_cache::resolve::Resolver;
-use roadstead_cache::shared_layers::SharedContent;
-use roadstead_cache::steering::{Steering, replacements};
-use roadstead_records::audit::log::AuditLog;
+use roadstead_records::audit::queue::AuditLog;
 use roadstead_records::audit::refused_sign_ins::RefusedSignIns;
+use roadstead_records::metrics::RegistryMetrics;
 use roadstead_records::statistics::UsageLog;
 use roadstead_records::story::StoryLog;
 
 const LOGGED_PATH_MAX: usize = 600;
 
-/// The registry that a response stands for, if the client named one (distribution specification, "Registry Proxying").
+/// The response header that repeats the registry that the client named, for example with `?ns=` (distribution
+/// specification, "Registry Proxying").
 const OCI_NAMESPACE: HeaderName = HeaderName::from_static("oci-namespace");
 
 /// Handles pulls.
@@ -68,7 +73,7 @@ pub struct Puller {
     pub(crate) refused_sign_ins: Arc<RefusedSignIns>,
     pub(crate) authorizer: PullAuthorizer,
     pub(crate) resolver: Arc<Resolver>,
-    pub(crate) steering: Arc<Steering>,
+    pub(crate) pins_and_cooldowns: Arc<PinsAndCooldowns>,
     pub(crate) held: HeldImages,
     pub(crate) metadata: Arc<MetadataCache>,
     pub(crate) blobs: Arc<Blobs>,
@@ -109,7 +114,9 @@ impl Puller {
                 story = running.end(principal.as_ref(), result.as_ref().err());
                 audited_pull = principal
                     .and_then(|principal| self.audited_pull(pull, principal, request, started, result.is_ok()));
-                other.zip(audited_pull.as_mut()).into_iter().for_each(|(other, pull)| other.rename(pull));
+                if let (Some(other), Some(pull)) = (other, &mut audited_pull) {
+                    other.rename(pull);
+                }
                 result
             }
         };
@@ -119,7 +126,8 @@ impl Puller {
             Box::pin(self.refused_sign_ins.add(request.client, id)).await;
         }
         if let Err(PullError::UnknownNamespace { registry_id, registry, namespace, .. }) = &result {
-            // Clients print nothing when a mirror refuses them.
+            // Log the refusal here, because a client silently falls back to the upstream registry when its mirror
+            // refuses it.
             warn!(
                 request = ?id, %registry, %namespace,
                 "a mirror request is refused, and the client pulls past the cache: no upstream of the registry stands for its `ns`"
@@ -135,11 +143,12 @@ impl Puller {
         };
         let status = response.status().as_u16();
         self.metrics.answered(operation, status, cache, started.elapsed());
-        // A path that names an image is shorter. The client chooses it, and the log keeps it.
+        // The logged path is truncated, because a client could otherwise fill the log with long paths. Real image paths
+        // are shorter than the limit.
         let path = head.uri.path().get(..LOGGED_PATH_MAX).unwrap_or(head.uri.path());
-        // Logging takes longer than the rest of a hit, and the counters already include hits.
+        // Hits are logged only at debug level: a log line takes longer than the rest of a hit, and the metrics count
+        // hits.
         if cache == CacheStatus::Hit.label() {
-            // A line for each hit would take most of the time of a hit.
             debug!(request = ?id, method = %head.method, path, status, cache, "pull");
         } else {
             info!(request = ?id, method = %head.method, path, status, cache, "pull");
@@ -147,7 +156,8 @@ impl Puller {
         response
     }
 
-    /// Sets `principal_out` if the principal is known, also when the pull fails, and `other_out` if the name stands for another image.
+    /// Authorises and answers a pull. Sets `principal_out` if the client was identified, even if the pull fails. Sets
+    /// `other_out` if another image was served in place of the requested one, such as `library/alpine` for `alpine`.
     async fn pull(
         &self,
         pull: &Pull,
@@ -158,18 +168,22 @@ impl Puller {
     ) -> Result<PullResponse, PullError> {
         let RequestHead { head, id, client, authorized } = request;
         let mut permit = self.authorizer.authorize(pull, request, principal_out).await?;
-        authorized.set(matches!(principal_out, Some(Principal::Authenticated(_))));
+        let authentication = match principal_out {
+            Some(Principal::Authenticated(_)) => Authentication::SignedIn,
+            _ => Authentication::Anonymous,
+        };
+        authorized.set(authentication);
         let result = match self.answer_from_memory(pull, &mut permit, head) {
             Some(result) => {
                 story.answered_from_memory(&permit);
                 result
             }
-            // Boxed, like all futures that a pull from memory does not need. They would otherwise enlarge the future of
-            // every request.
+            // The futures of this branch are boxed. Otherwise they would enlarge the future of every request, including
+            // those that are answered from memory.
             None => {
                 let trace = story.waits(principal_out.as_ref(), &permit);
                 let client = client_key(principal_out.as_ref(), client);
-                let slots = self.authorizer.unfinished.admit(&client, authorized.is_signed_in(), &head.headers)?;
+                let slots = self.authorizer.unfinished.admit(&client, authentication, &head.headers)?;
                 permit = permit.for_client(client.clone(), Some(Arc::clone(&slots)));
                 let result = loop {
                     let operation =
@@ -178,7 +192,8 @@ impl Puller {
                     if permit.is_current(&self.authorizer.snapshots.current()) {
                         break result;
                     }
-                    // While the request waited, the client may have lost its access, or the registry this upstream.
+                    // The configuration changed while the request waited, so authorise it again. The client may have
+                    // lost its access, or the upstream may have been removed from the registry.
                     let mut renewed = Box::pin(self.authorizer.authorize(pull, request, principal_out)).await?;
                     if renewed.repository() != permit.repository() {
                         let official = renewed.official(pull.operation.reference().as_ref().and_then(Reference::tag));
@@ -204,7 +219,7 @@ impl Puller {
         let is_missing = matches!(result, Err(PullError::Fetch { error: FetchError::NotFound, .. }));
         *other_out = OtherImage::of(pull, &permit, is_missing);
         let Some(namespace) = &pull.namespace else { return result };
-        // Errors have the header too: they are the response for that namespace.
+        // Errors are rendered here already, so that their responses get the `OCI-Namespace` header too.
         let result = result.inspect_err(|error| story.fail(error));
         let mut response = result.unwrap_or_else(|error| error_response(&error, id));
         if let Ok(namespace) = HeaderValue::from_str(namespace.as_str()) {
@@ -213,15 +228,16 @@ impl Puller {
         Ok(response)
     }
 
-    /// Answers a request that has already passed through this cluster.
+    /// Refuses a request that has already passed through this cluster, which means that an upstream leads back to it.
     pub(crate) fn refuse_loop(&self, id: &HeaderValue) -> Response {
         let response = render(&PullError::Loop, id);
         self.metrics.answered("invalid", response.status().as_u16(), "none", Duration::ZERO);
         response
     }
 
-    /// Runs `answer`, a token or management request, unless its client has too many unfinished requests. If clients
-    /// that have not signed in hold all slots of its address, it needs valid credentials.
+    /// Runs `answer`, which handles a request to the token endpoint, the management API or the web interface. Refuses
+    /// the request if its client has too many unfinished ones. If anonymous requests have used up the limit of the
+    /// client's address, a request with valid credentials is still served.
     pub(crate) async fn with_request_limit<F: Future<Output = Response>>(
         &self,
         request: IncomingRequest,
@@ -229,11 +245,13 @@ impl Puller {
     ) -> Response {
         let (id, authorized) = (request.id.clone(), request.authorized.clone());
         let client = address_key(request.client);
-        let admit = |is_signed_in| self.authorizer.unfinished.admit(&client, is_signed_in, &request.head.headers);
-        let (slots, must_sign_in) = admit(false).map_or_else(|_| (admit(true), true), |slots| (Ok(slots), false));
+        let admit = |authentication| self.authorizer.unfinished.admit(&client, authentication, &request.head.headers);
+        let (slots, must_sign_in) = admit(Authentication::Anonymous)
+            .map_or_else(|_| (admit(Authentication::SignedIn), true), |slots| (Ok(slots), false));
         let Ok(slots) = slots else { return render(&PullError::TooManyRequests, &id) };
         let mut answer = pin!(maybe_done(answer(request)));
-        // Tokens and sessions are verified without waiting, so the first poll shows whether the request has a valid one.
+        // Tokens and browser sessions are verified without any await, so after the first poll `authorized` shows
+        // whether the request has valid credentials.
         let _ = futures::poll!(&mut answer);
         if must_sign_in && !authorized.is_signed_in() {
             return render(&PullError::TooManyRequests, &id);
@@ -244,8 +262,9 @@ impl Puller {
         response
     }
 
-    /// Responds from memory, without waiting. Only fresh manifests can be served in this way. Leaves the permit for what the name
-    /// means in `permit`.
+    /// Responds from memory, without waiting. Only fresh manifests can be served in this way. If the name stands for
+    /// another repository (Docker Hub's `library/…`, or one that a rule substitutes), `permit` is updated to authorise
+    /// that repository.
     fn answer_from_memory(
         &self,
         pull: &Pull,
@@ -268,7 +287,7 @@ impl Puller {
 
     fn manifests(&self) -> ManifestResponder<'_> {
         ManifestResponder {
-            steering: &self.steering,
+            pins_and_cooldowns: &self.pins_and_cooldowns,
             held: &self.held,
             prefetcher: self.prefetcher.as_ref(),
             shared: &self.shared,
@@ -289,7 +308,8 @@ impl Puller {
         }
     }
 
-    /// Executes a pull for the repository that its name means, and leaves the permit for that in `permit`.
+    /// Executes a pull. If rules substitute other repositories for the requested one, a request by digest is tried in
+    /// those too. Afterwards `permit` authorises the repository whose result is returned.
     async fn execute_meaning(
         &self,
         pull: &Pull,
@@ -314,7 +334,8 @@ impl Puller {
         result
     }
 
-    /// The same for one name, which may be that of an official image.
+    /// Executes a pull for one repository name. A one-word name such as `alpine` may fall back to Docker Hub's
+    /// `library/alpine`, and `permit` is then updated to authorise that repository.
     async fn execute_name(
         &self,
         pull: &Pull,
@@ -353,7 +374,8 @@ impl Puller {
             }
             Operation::Blob(digest) => {
                 let ongoing = self.authorizer.ongoing(permit, principal, head);
-                // Boxed, because it takes far more memory than waiting for a manifest.
+                // The future for a blob is boxed, because it is far larger than that for a manifest and would enlarge
+                // every request's future.
                 Box::pin(self.blobs(ongoing).respond(permit, digest, request)).await
             }
             Operation::Tags(page) => {

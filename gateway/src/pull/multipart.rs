@@ -7,14 +7,15 @@ use roadstead_cache::fetch::blob_bytes::BlobBytes;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::media_type::OCTET_STREAM;
 
-/// At most 70 characters are allowed (RFC 2046 §5.1.1).
+/// A multipart boundary may have at most 70 characters (RFC 2046 §5.1.1).
 const BOUNDARY_LENGTH: usize = 64;
 
-/// The parts of a blob. Their headers are written when they are sent: a client may request a thousand parts and read none.
+/// The requested ranges of a blob. The header of each part is formatted only when it is sent, because a client may
+/// request a thousand parts and read none.
 pub(super) struct Multipart {
     /// Bytes of the whole body.
     pub(super) length: u64,
-    /// Includes the boundary.
+    /// The value of `Content-Type`, including the boundary.
     pub(super) media_type: String,
     boundary: String,
     size: u64,
@@ -22,9 +23,10 @@ pub(super) struct Multipart {
 }
 
 impl Multipart {
-    /// The body for these parts of a blob of `size` bytes.
+    /// Creates the multipart response body for the byte ranges `parts` of a blob of `size` bytes.
     pub(super) fn new(digest: &Digest, size: u64, parts: Vec<Range<u64>>) -> Self {
-        // No blob contains its own digest, so no content can look like the boundary.
+        // The boundary is taken from the blob's digest. No blob contains its own digest, so the boundary cannot occur
+        // in the content.
         let hex = digest.hex();
         let boundary = hex[..hex.len().min(BOUNDARY_LENGTH)].to_owned();
         let media_type = format!("multipart/byteranges; boundary={boundary}");
@@ -49,7 +51,7 @@ impl Multipart {
         format!("\r\n--{}--\r\n", self.boundary)
     }
 
-    /// The body. `bytes` are those of all parts, one after the other.
+    /// Interleaves the headers of the parts with their content. `bytes` is the content of all parts, concatenated.
     pub(super) fn body(self, bytes: BlobBytes) -> BlobBytes {
         let next = 0;
         let left = 0;

@@ -1,4 +1,5 @@
-//! The error for content that no upstream could serve: names the rule at fault, or suggests a correction.
+//! Builds the error for content that no upstream could serve. It names the rule that blocked the pull, or suggests a
+//! correction.
 
 use std::sync::Arc;
 
@@ -10,6 +11,7 @@ use roadstead_proto::image::name::Reference;
 use roadstead_upstream::error::UpstreamFault;
 
 use super::error::{PullError, RequestedContent};
+use super::route::full_name;
 
 /// The error for a pull that no upstream could serve. If a rule excluded an upstream, the error names the rule.
 pub(super) fn fetch_error(
@@ -20,7 +22,8 @@ pub(super) fn fetch_error(
     error: FetchError,
 ) -> PullError {
     let last = permit.registry().upstreams.last().map(|view| &view.upstream.settings.name);
-    // A 404 for referrers would tell the client that Roadstead has no such API.
+    // If the last upstream sent a 404 that may have come from a proxy, the client gets a 404 too. Referrers requests
+    // are exempt, because there a 404 would tell the client that Roadstead has no referrers API.
     if content != RequestedContent::Referrers
         && let FetchError::Upstream { upstream, fault: UpstreamFault::Status { status, .. } } = &error
         && (*status, Some(upstream)) == (StatusCode::NOT_FOUND, last)
@@ -34,18 +37,15 @@ pub(super) fn fetch_error(
 }
 
 pub(super) fn image_name(permit: &Permit, reference: &Reference) -> String {
-    let name = match reference {
-        Reference::Tag(tag) => format!("{}:{tag}", permit.repository()),
-        Reference::Digest(digest) => format!("{}@{digest}", permit.repository()),
-    };
+    let name = full_name(permit.repository(), reference);
     match permit.replaced() {
         Some(replaced) => format!("{name} (which a rule of the registry puts in place of {})", replaced.repository),
         None => name,
     }
 }
 
-/// Suggests a correction. One-word names mean official images only to the docker client; Docker Hub itself calls them
-/// `library/<name>`.
+/// Suggests why an image was not found. For example, only the docker client expands `alpine` to `library/alpine`, which
+/// is the name that Docker Hub uses.
 pub(super) fn hint(permit: &Permit) -> Option<String> {
     let owner = permit.registry().upstreams.iter().find(|view| view.policy.owns(permit.repository()));
     if let Some(owner) = owner {
@@ -56,12 +56,13 @@ pub(super) fn hint(permit: &Permit) -> Option<String> {
     }
     let upstreams = &permit.registry().upstreams;
     let has_hub = upstreams.iter().any(|view| view.upstream.settings.is_docker_hub());
-    // An upstream may be a mirror of Docker Hub without saying so.
+    // An upstream that is not declared as a mirror of any registry may still be a mirror of Docker Hub.
     let may_have_hub =
         permit.other_owner().is_none() && upstreams.iter().any(|view| view.upstream.settings.stands_for.is_none());
     let repository = permit.repository();
     if let Some(name) = repository.as_str().strip_prefix("v2/") {
-        // containerd appends /v2 to the address of a mirror, unless `override_path` is set.
+        // A repository name that begins with `v2/` suggests a mirror address that ends in `/v2`. containerd appends
+        // another `/v2`, unless `override_path` is set.
         return Some(format!(
             "did you mean {name}? The registry address in the configuration of the client must not contain /v2"
         ));

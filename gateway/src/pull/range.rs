@@ -11,13 +11,15 @@ pub enum Selection {
     /// The whole body: there is no header, or its unit is not bytes.
     Whole,
     Part(Range<u64>),
-    /// Several parts that do not overlap, in the order of the request if they are few.
+    /// Several parts that do not overlap. Up to `UNORDERED_PARTS_MAX` parts keep the order of the request; more are
+    /// sorted.
     Parts(Vec<Range<u64>>),
 }
 
-/// Most parts of one request. Podman requests up to this many at once from a zstd:chunked layer.
+/// The maximum number of ranges in one request. Podman requests up to this many at once from a zstd:chunked layer.
 pub const PARTS_MAX: usize = 1024;
-/// More parts than this are sent in ascending order (allowed by RFC 9110 §15.3.7.2), so that no part of the blob is read often.
+/// If a request has more ranges than this, they are sent in ascending order, as RFC 9110 §15.3.7.2 allows. Jumping back
+/// and forth would read the same parts of the blob many times.
 const UNORDERED_PARTS_MAX: usize = 16;
 
 /// The ranges are malformed, too many, overlap, or lie outside the body.
@@ -89,8 +91,8 @@ fn number(text: &str) -> Result<Option<u64>, Unsatisfiable> {
     if !text.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(Unsatisfiable);
     }
-    // A larger number is beyond the end of every body. As a last byte it means the end, and as a first byte it selects
-    // nothing.
+    // A number that overflows `u64` is treated as `u64::MAX`, which is beyond the end of every body. As the end of a
+    // range it means "to the end". As the start of a range it selects nothing.
     Ok(Some(text.parse().unwrap_or(u64::MAX)))
 }
 

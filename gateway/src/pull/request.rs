@@ -6,7 +6,7 @@ use axum::response::Response;
 use http::HeaderValue;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
-use roadstead_access::authentication::credentials::{CredentialKind, Presented};
+use roadstead_access::authentication::parse_authorization_header::{CredentialKind, Presented};
 use roadstead_access::authorization::{Permit, RuleRefusal};
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::http_server::{Authorized, IncomingRequest};
@@ -15,13 +15,13 @@ use roadstead_proto::configuration::rule::Notice;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_records::audit::record::AuditedPull;
 
-use super::route::Pull;
+use super::route::{Pull, full_name};
 
 /// The parts of a request that handlers need: all but its body.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestHead<'a> {
     pub(super) head: &'a Parts,
-    /// Appears in all log lines for this request.
+    /// The request ID, which appears in all log lines for this request.
     pub(super) id: &'a HeaderValue,
     pub(super) client: IpAddr,
     pub(super) authorized: &'a Authorized,
@@ -42,7 +42,7 @@ impl<'a> From<&'a IncomingRequest> for RequestHead<'a> {
     }
 }
 
-/// A response with what is logged about it.
+/// A response, together with the details that the audit log and the metrics record about it.
 pub(super) struct PullResponse {
     pub(super) response: Response,
     pub(super) cache: &'static str,
@@ -52,9 +52,9 @@ pub(super) struct PullResponse {
     /// Why the pull failed.
     pub(super) cause: Option<String>,
     pub(super) refusal: Option<Box<RuleRefusal>>,
-    /// The text of its `Warning` header.
+    /// The text of the response's `Warning` header.
     pub(super) warning: Option<Notice>,
-    /// The bytes that the client is sent to the object store for.
+    /// For a redirect to the object store, the number of bytes that the client will read there. Otherwise 0.
     pub(super) redirected_bytes: u64,
 }
 
@@ -77,7 +77,8 @@ impl PullResponse {
     }
 }
 
-/// The image that a request was answered with, if that is not the one that it names.
+/// The image that was served in place of the requested one: a rule's replacement, or the official image
+/// `library/<name>`.
 pub(super) struct OtherImage {
     repository: RepositoryName,
     reference: Option<Reference>,
@@ -85,7 +86,9 @@ pub(super) struct OtherImage {
 }
 
 impl OtherImage {
-    /// A name of one word that no upstream has is recorded as it was written.
+    /// Returns the image that was served in place of the requested one, or `None` if there was no substitution. Also
+    /// `None` if a one-word name such as `alpine` was not found under `library/` either, so that the audit log keeps
+    /// the name as the client wrote it.
     pub(super) fn of(pull: &Pull, permit: &Permit, is_missing: bool) -> Option<Self> {
         let is_replacement = permit.replaced().is_some();
         (is_replacement || (*permit.repository() != pull.repository && !is_missing)).then(|| Self {
@@ -95,12 +98,13 @@ impl OtherImage {
         })
     }
 
-    /// Changes the record of the request to one of this image.
+    /// Rewrites the audit record to name the served image. If a rule replaced the image, the record also keeps the
+    /// requested name.
     pub(super) fn rename(self, pull: &mut AuditedPull) {
-        let separator = if pull.reference.tag().is_some() { ':' } else { '@' };
-        pull.requested =
-            self.is_replacement.then(|| format!("{}{separator}{}", pull.repository, pull.reference).into());
+        pull.requested = self.is_replacement.then(|| full_name(&pull.repository, &pull.reference).into());
         pull.repository = self.repository;
-        self.reference.into_iter().for_each(|reference| pull.reference = reference);
+        if let Some(reference) = self.reference {
+            pull.reference = reference;
+        }
     }
 }

@@ -5,19 +5,23 @@ use std::net::IpAddr;
 use http::HeaderMap;
 use roadstead_access::authentication::Principal;
 use roadstead_base::headers::client_address::ClientNetwork;
+use roadstead_base::http_server::Authentication;
 use roadstead_base::limits::concurrency::{ClientKey, ConcurrencyLimits, RequestSlots};
 
 use super::error::PullError;
 
-/// A request counts once more for each such part of its headers, which take memory while it waits.
+/// For each this many bytes of headers, a request counts as one more towards its client's limit. The headers stay in
+/// memory while the request waits.
 const HEADER_PART_BYTES: usize = 4 * 1024;
-/// Clients that can have all their unfinished requests at once. The others always get some too.
+/// The limit on unfinished requests for all clients together is this many times the limit for one client. As the total
+/// fills up, each client may have fewer, so that room remains for further clients.
 const BUSY_CLIENTS: usize = 10;
 
 /// Limits the unfinished requests of each client, except for those that are answered from memory at once.
 pub(crate) struct UnfinishedRequests {
     signed_in: ConcurrencyLimits<ClientKey>,
-    /// Separate, because a client with many addresses can take all slots.
+    /// Anonymous clients are limited separately, so that one of them with many addresses cannot lock out the signed-in
+    /// clients.
     others: ConcurrencyLimits<ClientKey>,
 }
 
@@ -30,10 +34,10 @@ impl UnfinishedRequests {
     pub(super) fn admit(
         &self,
         client: &ClientKey,
-        is_signed_in: bool,
+        authentication: Authentication,
         headers: &HeaderMap,
     ) -> Result<RequestSlots, PullError> {
-        let limits = if is_signed_in { &self.signed_in } else { &self.others };
+        let limits = if authentication == Authentication::SignedIn { &self.signed_in } else { &self.others };
         let bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
         let slots = (0..=bytes / HEADER_PART_BYTES).map(|_| limits.try_take(client));
         slots.collect::<Option<_>>().ok_or(PullError::TooManyRequests)
@@ -44,7 +48,7 @@ pub(super) fn client_key(principal: Option<&Principal>, address: IpAddr) -> Clie
     match principal {
         Some(Principal::Authenticated(principal)) => {
             let name = principal.name();
-            ClientKey::Account(principal.group, name.kind, name.account.into())
+            ClientKey::Account(principal.group, name.kind.label(), name.account.into())
         }
         Some(Principal::Anonymous) | None => address_key(address),
     }

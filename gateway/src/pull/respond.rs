@@ -14,10 +14,11 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use http_body::Body as _;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::headers::content_headers::{API_VERSION, ContentHeaders};
-use roadstead_base::metrics::PullMetrics;
 use roadstead_cache::fetch::blob_bytes::{BlobBytes, BodyFailure};
 use roadstead_proto::records::story::{Cause, Step};
 use roadstead_storage::blob::SignedUrl;
+
+use super::metrics::PullMetrics;
 
 /// What the headers of a response depend on.
 pub(super) struct ResponseHead<'a> {
@@ -25,14 +26,15 @@ pub(super) struct ResponseHead<'a> {
     /// Replaces the media type of the content.
     pub(super) media_type: Option<&'a str>,
     pub(super) status: CacheStatus,
-    /// Bytes of the whole body, if `content_headers` does not contain them. Without a size, the framing or the
-    /// connection marks the end.
+    /// The size of the whole body in bytes, if `content_headers` does not state it. If neither does, the response has
+    /// no `Content-Length`.
     pub(super) size: Option<u64>,
     /// The half-open range that is sent; `None` for the whole.
     pub(super) range: Option<std::ops::Range<u64>>,
-    /// Content under a digest never changes.
+    /// Whether HTTP caches may keep the response indefinitely. True for content that is requested by digest.
     pub(super) immutable: bool,
-    /// Time since the upstream confirmed the content (RFC 9111 §5.1). `None` if it did so for this request.
+    /// The value of the `Age` header: the time since the upstream last confirmed the content (RFC 9111 §5.1). `None` if
+    /// the upstream confirmed it for this very request.
     pub(super) age: Option<Duration>,
 }
 
@@ -54,13 +56,6 @@ fn value(text: &str) -> HeaderValue {
     HeaderValue::from_str(text).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
-fn cache_status(status: CacheStatus) -> HeaderValue {
-    match status {
-        CacheStatus::Hit => HeaderValue::from_static(CacheStatus::HIT),
-        other => value(&other.render()),
-    }
-}
-
 /// A response with the headers for `head`.
 pub(super) fn respond(head: &ResponseHead<'_>, body: Body) -> Response {
     let mut response = Response::new(body);
@@ -78,10 +73,7 @@ pub(super) fn respond(head: &ResponseHead<'_>, body: Body) -> Response {
     if head.immutable {
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("max-age=31536000, immutable"));
     }
-    let length = match (&head.range, head.size) {
-        (Some(range), _) => Some(range.end - range.start),
-        (None, size) => size,
-    };
+    let length = head.range.as_ref().map(|range| range.end - range.start).or(head.size);
     if let Some(length) = length {
         headers.insert(CONTENT_LENGTH, length.into());
     }
@@ -98,15 +90,17 @@ pub(super) fn accept_ranges(mut response: Response) -> Response {
     response
 }
 
-/// A response with a list. It has no validator, because lists are generated for each request.
+/// A response with a list of tags or referrers. It has no `ETag`, because lists are generated for each request.
 pub(super) fn list(body: Body, media_type: &'static str, status: CacheStatus) -> Response {
     let length = body.size_hint().exact();
     let mut response = Response::new(body);
     let headers = response.headers_mut();
     headers.insert(API_VERSION.0, API_VERSION.1);
-    headers.insert(CACHE_STATUS, cache_status(status));
+    headers.insert(CACHE_STATUS, value(&status.render()));
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
-    headers.extend(length.map(|length| (CONTENT_LENGTH, length.into())));
+    if let Some(length) = length {
+        headers.insert(CONTENT_LENGTH, length.into());
+    }
     response
 }
 
@@ -119,8 +113,8 @@ pub(super) fn unchanged(head: &ResponseHead<'_>) -> Response {
     response
 }
 
-/// 307 to the object store. It must not be cached: the URL expires soon and grants access. `None` if the URL is no
-/// valid header.
+/// A 307 redirect to a presigned URL of the object store. It must not be cached, because the URL expires soon and
+/// grants access. `None` if the URL is not a valid header value.
 pub(super) fn redirected(head: &ResponseHead<'_>, url: &SignedUrl) -> Option<Response> {
     let mut location = HeaderValue::from_str(url.expose()).ok()?;
     location.set_sensitive(true);
@@ -142,18 +136,20 @@ pub(super) fn ping() -> Response {
     response
 }
 
-/// Why a body was aborted, without addresses: readers of the audit log may not be allowed to know the internal network.
+/// Why a response body was aborted, for the audit log. The text has no addresses, because readers of the log may not be
+/// allowed to know the internal network.
 pub(super) fn abort_cause(error: &axum::Error) -> String {
     BodyFailure::of(error).map_or("cut_short", BodyFailure::reason).to_owned()
 }
 
-/// The same as a step of a story.
+/// Describes why a response body was aborted, for the diagnostic record of the pull that `roadstead why` shows.
 pub(super) fn abort_step(error: &axum::Error) -> Step {
     let cut_short = || Step::failure(Cause::DamagedContent, "The blob is shorter than its manifest states.");
     BodyFailure::of(error).map_or_else(cut_short, BodyFailure::step)
 }
 
-/// Counts the bytes of a body. An error aborts the connection, so that an incomplete body never looks complete.
+/// Turns a stream of blob bytes into a response body, and counts them in the metrics. An error or an early end aborts
+/// the connection, so that an incomplete body never looks complete.
 pub(super) fn stream(bytes: BlobBytes, expected: Option<u64>, label: &'static str, metrics: PullMetrics) -> Body {
     let counted = futures::stream::try_unfold((bytes, 0u64, metrics), move |(mut bytes, sent, metrics)| async move {
         match bytes.next().await {

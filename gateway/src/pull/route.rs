@@ -1,21 +1,23 @@
-//! Parses the request line of a pull (pure). Repository names contain slashes, so a router cannot do it.
+//! Parses the method, path and query of a pull. Repository names contain slashes, so an ordinary router cannot do this.
+//! Does no I/O.
 
 use std::borrow::Cow;
 
 use http::Method;
 use percent_encoding::percent_decode_str;
-use roadstead_base::metadata::snapshot::Snapshot;
 use roadstead_base::oci::pull_path::{self, ApiBase};
+use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{NameError, Reference, RepositoryName};
 use roadstead_proto::image::namespace::{Namespace, NamespaceError};
 use roadstead_proto::limits;
 
-/// A valid request.
+/// A valid request to the distribution API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PullRequest {
-    /// `/v2/`, of the gateway or of one virtual registry: detects a registry and checks credentials.
+    /// A request for `/v2/`, with which clients detect a registry and check their credentials. Holds the virtual
+    /// registry if the path names one.
     Ping(Option<RegistryId>),
     /// A request for content of a repository.
     Pull(Pull),
@@ -24,32 +26,33 @@ pub enum PullRequest {
 /// The requested content, its repository, and the registry that the client addressed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pull {
-    /// The virtual registry of the path. `None` for the bare `/v2/<name>` of a mirror.
+    /// The virtual registry that the path names. `None` for a plain `/v2/<name>`, as clients send it to a mirror.
     pub registry: Option<RegistryId>,
-    /// The registry that the client means: the host in the name, or `ns`, which containerd sends to mirrors.
+    /// The remote registry that the client wants the image from, such as `quay.io`. It comes from the host in the image
+    /// name, or from the `ns` parameter that containerd sends to mirrors.
     pub namespace: Option<Namespace>,
     pub repository: RepositoryName,
-    /// The name with its host, if the client has written one. Tokens are issued for that.
+    /// The full name, if it begins with a host such as `quay.io/`. The scope of a token refers to this name.
     pub with_host: Option<RepositoryName>,
     /// The requested content.
     pub operation: Operation,
+}
+
+/// `repository:tag` or `repository@digest`.
+pub(super) fn full_name(repository: &RepositoryName, reference: &Reference) -> String {
+    let separator = if reference.tag().is_some() { ':' } else { '@' };
+    format!("{repository}{separator}{reference}")
 }
 
 impl Pull {
     /// The requested image, as the client names it.
     pub(super) fn name(&self) -> String {
         let repository = &self.repository;
-        match &self.operation {
-            Operation::Manifest(Reference::Tag(tag)) => format!("{repository}:{tag}"),
-            Operation::Manifest(Reference::Digest(digest)) | Operation::Blob(digest) => {
-                format!("{repository}@{digest}")
-            }
-            Operation::Referrers { subject, .. } => format!("{repository}@{subject}"),
-            Operation::Tags(_) => repository.to_string(),
-        }
+        self.operation.reference().map_or_else(|| repository.to_string(), |reference| full_name(repository, &reference))
     }
 
-    /// Splits off the prefix of a registry and the host, if the name begins with these.
+    /// If the repository name begins with the prefix of a virtual registry or with an upstream's host, moves these into
+    /// `registry` and `namespace`.
     pub(super) fn locate(&mut self, snapshot: &Snapshot, mirror_registry: Option<RegistryId>) {
         if self.registry.is_none()
             && let Some(address) =
@@ -76,15 +79,15 @@ pub enum Operation {
     Blob(Digest),
     Tags(ListPage),
     Referrers {
-        /// The manifest that they refer to.
+        /// The manifest whose referrers are listed.
         subject: Digest,
-        /// Selects one artifact type.
+        /// If set, only referrers of this artifact type are listed.
         artifact_type: Option<String>,
     },
 }
 
 impl Operation {
-    /// The tag or digest in its path.
+    /// The tag or digest in the request path. `None` for the list of tags.
     pub(super) fn reference(&self) -> Option<Reference> {
         match self {
             Self::Manifest(reference) => Some(reference.clone()),
@@ -93,7 +96,7 @@ impl Operation {
         }
     }
 
-    /// The manifest whose signatures or referrers it asks for.
+    /// The digest of the manifest whose signatures or referrers are requested, if the request is for those.
     pub(super) fn subject(&self) -> Option<Digest> {
         match self {
             Self::Manifest(Reference::Tag(tag)) => tag.subject(),
@@ -102,7 +105,8 @@ impl Operation {
         }
     }
 
-    /// The digest that it is about. `None` for the tag of an image, and for the list of tags.
+    /// The digest of the requested content, or of the manifest whose signatures or referrers are requested. `None` for
+    /// the tag of an image, and for the list of tags.
     pub(super) fn digest(&self) -> Option<Digest> {
         match self {
             Self::Manifest(Reference::Digest(digest)) | Self::Blob(digest) => Some(*digest),
@@ -110,7 +114,7 @@ impl Operation {
         }
     }
 
-    /// Its name in metrics, the audit log and stories.
+    /// The name of the operation in metrics, the audit log and the records of failed pulls.
     pub(super) fn label(&self) -> &'static str {
         match self {
             Self::Manifest(_) => "manifest",
@@ -123,9 +127,9 @@ impl Operation {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ListPage {
-    /// `n`: the greatest number of entries.
+    /// The query parameter `n`: the maximum number of entries to return.
     pub limit: Option<usize>,
-    /// `last`: only entries after this one.
+    /// The query parameter `last`: only entries that sort after this value are returned.
     pub after: Option<String>,
 }
 
@@ -134,20 +138,21 @@ pub struct ListPage {
 pub enum RouteError {
     /// A method other than GET and HEAD: a cache accepts no pushes.
     Method,
-    /// The request target is longer than any of a pull.
+    /// The request target is longer than that of any valid pull.
     TooLong,
     /// The path does not belong to the distribution API.
     Unknown,
     /// The repository name, tag or digest is malformed.
     Name(NameError),
-    /// `ns` is not a registry name.
+    /// The query parameter `ns` is not a valid registry host.
     Namespace(NamespaceError),
-    /// `n` is not a number.
+    /// The query parameter `n` (the page size) is not a number.
     Limit,
 }
 
-/// Decodes the percent-encoding of a path once (RFC 3986 §2.4). An encoded slash is part of its segment, which
-/// therefore stays encoded: no valid name contains a percent sign.
+/// Decodes the percent-encoding of a path once (RFC 3986 §2.4). A segment with an encoded slash (`%2F`) is left
+/// encoded, so that the slash does not become a separator. Such a segment is rejected later, because no valid name
+/// contains a percent sign.
 fn decoded(path: &str) -> Result<Cow<'_, str>, RouteError> {
     if !path.contains('%') {
         return Ok(Cow::Borrowed(path));
@@ -201,7 +206,8 @@ fn digest(text: &str) -> Result<Digest, RouteError> {
     text.parse().map_err(|error| RouteError::Name(NameError::Digest(error)))
 }
 
-/// The parameters of all operations. Unknown ones are ignored, and the first of repeated ones is used.
+/// The parameters of all operations. Unknown parameters are ignored. If a parameter is repeated, its first value is
+/// used.
 #[derive(Default)]
 struct PullQuery {
     namespace: Option<Namespace>,
@@ -243,8 +249,8 @@ enum PathKind {
     Referrers,
 }
 
-/// Splits a path into name, kind and reference. The last two segments decide, since a name may contain any of these
-/// words.
+/// Splits a path into name, kind and reference. The last two segments decide, because a repository name may itself
+/// contain `manifests`, `blobs` or `tags`.
 fn split(rest: &str) -> Option<(&str, PathKind, &str)> {
     let (head, reference) = rest.rsplit_once('/')?;
     if let Some(name) = head.strip_suffix("/blobs/uploads") {

@@ -22,7 +22,8 @@ struct TagList<'a> {
     tags: Vec<&'a str>,
 }
 
-/// `path` and `namespace` are those of the request, which the link to the next page repeats.
+/// Responds with one page of a repository's tags. `path` and `namespace` come from the request, and are repeated in the
+/// link to the next page.
 pub(super) async fn respond(
     lister: &Lister,
     permit: &Permit,

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use reqwest::Method;
-use roadstead_loadtest::image::Image;
 use roadstead_proto::configuration::registry::{GroupId, GroupRef};
 use roadstead_proto::configuration::token::{Role, TokenHash};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, CreateRegistry, CreateToken};
 use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
 use crate::support::world::{Answer, World, blob, eventually, manifest};
@@ -177,12 +177,10 @@ async fn only_admins_see_a_refused_pull_with_the_token_of_another_group() {
     let refused = world.request(Method::GET, &manifest("a/b", "x"), &[("authorization", "Bearer rst_theirs")]).await;
     assert_eq!(refused.status, 404);
 
-    for path in ["/api/v1/audit", "/api/v1/activity"] {
-        let sees_it =
-            async |reader| String::from_utf8_lossy(&api(&world, reader, path).await.body).contains("rst_theirs");
-        eventually("the admin sees the pull", async || sees_it(ADMIN).await).await;
-        assert!(!sees_it("rst_ours").await, "{path}");
-    }
+    let sees_it =
+        async |reader| String::from_utf8_lossy(&api(&world, reader, "/api/v1/audit").await.body).contains("rst_theirs");
+    eventually("the admin sees the pull", async || sees_it(ADMIN).await).await;
+    assert!(!sees_it("rst_ours").await);
 }
 
 #[tokio::test]
@@ -197,11 +195,9 @@ async fn maintainers_see_the_pulls_of_another_group_from_their_open_registry() {
         assert_eq!(answer.status, status);
     }
     assert!(records(&world, "kind=pull", 2).await.iter().all(|record| record["group_id"] == 1));
-    for path in ["/api/v1/audit", "/api/v1/activity"] {
-        let sees_it =
-            async || String::from_utf8_lossy(&api(&world, "rst_ours", path).await.body).contains("rst_theirs");
-        eventually("the maintainer sees the pulls", sees_it).await;
-    }
+    let sees_it =
+        async || String::from_utf8_lossy(&api(&world, "rst_ours", "/api/v1/audit").await.body).contains("rst_theirs");
+    eventually("the maintainer sees the pulls", sees_it).await;
 }
 
 #[tokio::test]
@@ -308,14 +304,11 @@ async fn records_survive_a_restart_and_usage_is_counted() {
         (&row["principal"], &row["pulls"], &row["hits"], &row["image"]),
         (&json!("anonymous"), &json!(3), &json!(2), &Value::Null)
     );
-    for (path, accepts) in [("/api/v1/usage?format=csv", "*/*"), ("/api/v1/usage", "text/csv")] {
-        let headers = [("private-token", ADMIN), ("accept", accepts)];
-        let csv = world.request_url(Method::GET, &format!("{}{path}", world.base()), &headers).await;
-        assert_eq!(csv.header("content-type"), "text/csv; charset=utf-8");
-        let text = String::from_utf8(csv.body.to_vec()).unwrap();
-        let line = text.lines().nth(1).unwrap();
-        assert!(line.starts_with("1970-01-01,1,1,a/b,x,anonymous,3,2,"), "{text}");
-    }
+    let url = format!("{}/api/v1/usage?format=csv", world.base());
+    let csv = world.request_url(Method::GET, &url, &[("private-token", ADMIN)]).await;
+    assert_eq!(csv.header("content-type"), "text/csv; charset=utf-8");
+    let text = String::from_utf8(csv.body.to_vec()).unwrap();
+    assert!(text.lines().nth(1).unwrap().starts_with("1970-01-01,1,1,a/b,x,anonymous,3,2,"), "{text}");
     token(&world, 1, Role::Reader, "rst_reader").await;
     assert_eq!(api(&world, "rst_reader", "/api/v1/usage").await.status, 200);
     assert_eq!(api(&world, "rst_reader", "/api/v1/usage?registry_id=9").await.status, 404);

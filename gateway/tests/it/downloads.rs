@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use reqwest::Method;
 use roadstead_base::config::Timeouts;
-use roadstead_loadtest::content::digest_of;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{self, Effect, Fault, Kind};
 use roadstead_proto::limits;
+use roadstead_synthetic::content::digest_of;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{self, Effect, Fault, Kind};
 
 use crate::support::world::{World, blob, eventually, manifest, pause_time, read};
 

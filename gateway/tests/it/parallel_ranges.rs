@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use reqwest::Method;
-use roadstead_loadtest::image::{Blob, Image};
-use roadstead_loadtest::registry::{Auth, Bandwidth, Config, Effect, Fault, Kind, Redirect, TokenAuth};
+use roadstead_synthetic::image::{Blob, Image};
+use roadstead_synthetic::registry::{Auth, Bandwidth, Config, Effect, Fault, Kind, Redirect, TokenAuth};
 
 use crate::support::world::{World, blob, eventually, manifest, pause_time};
 

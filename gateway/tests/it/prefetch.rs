@@ -1,10 +1,10 @@
 //! Which blobs are prefetched, and which never are.
 
 use reqwest::Method;
-use roadstead_loadtest::content::digest_of;
-use roadstead_loadtest::image::{Image, Manifest};
-use roadstead_loadtest::index::Index;
-use roadstead_loadtest::registry::{Config, Effect, Fault, Kind, Redirect};
+use roadstead_synthetic::content::digest_of;
+use roadstead_synthetic::image::{Image, Manifest};
+use roadstead_synthetic::index::Index;
+use roadstead_synthetic::registry::{Config, Effect, Fault, Kind, Redirect};
 use serde_json::{Value, json};
 
 use crate::support::world::{World, blob, eventually, manifest, read};

@@ -1,7 +1,8 @@
-//! Calls to the management API, within the process and with the credentials of the session.
+//! The web interface's calls to the management API. They stay within the process, and carry the credentials of the
+//! signed-in visitor.
 //!
-//! That costs a serialisation for each call. In return there is one authorisation, one audit log and one set of queries, and a script
-//! can read everything that a page shows.
+//! Going through the API costs a serialisation for each call. In return, the pages share its authorisation, audit log
+//! and queries, and a script can read everything that a page shows.
 
 use std::net::IpAddr;
 use std::ops::Range;
@@ -23,13 +24,14 @@ use crate::error::{PageError, Result};
 /// Headers that tell the API at which address the browser reaches the gateway, and through which proxies.
 const PASSED_HEADERS: [&str; 5] = ["host", "forwarded", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"];
 
-/// A list is read at once up to this many entries. [`List::rows`] reads the others.
+/// Maximum number of entries that are read from a list at once. [`List::rows`] reads later entries on demand.
 pub const LIST_MAX: usize = 2000;
 
-/// The management API as one visitor calls it.
+/// A client of the management API that makes its calls on behalf of one visitor of the web interface.
 pub type Api = Client<InProcess>;
 
-/// Hands requests to the router of the API. Their audit records have the address and the request ID of the browser.
+/// A transport that passes requests directly to the management API's handler, without a network. The requests carry the
+/// browser's address and request ID, so that those appear in the audit log.
 #[derive(Clone)]
 pub struct InProcess {
     handler: Arc<dyn RequestHandler>,
@@ -41,7 +43,7 @@ pub struct InProcess {
 }
 
 impl InProcess {
-    /// Calls without credentials.
+    /// Creates a transport whose calls carry no credentials.
     pub fn new(handler: Arc<dyn RequestHandler>, request: &IncomingRequest) -> Self {
         let head = &request.head;
         let passed = head.headers.iter().filter(|(name, _)| PASSED_HEADERS.contains(&name.as_str()));
@@ -59,7 +61,8 @@ impl InProcess {
         }
     }
 
-    /// Calls with a token. One that cannot be a header is left out, and the API answers 401.
+    /// Returns a client whose calls carry `token`. A token that is not a valid header value is left out, and the API
+    /// then answers 401.
     pub fn with_token(&self, token: &Secret) -> Api {
         let mut transport = self.clone();
         if let Ok(mut value) = HeaderValue::from_str(token.expose()) {
@@ -94,7 +97,8 @@ impl Transport for InProcess {
     }
 }
 
-/// The first 2,000 entries of a list, which the caller may sort. For a table that leads to all entries.
+/// A list for a paginated table. It holds the first 2,000 entries, which the caller may sort. Later entries are read on
+/// demand.
 pub struct List<T> {
     pub entries: Vec<T>,
     pub total: usize,
@@ -111,7 +115,8 @@ impl<T: Clone + DeserializeOwned> List<T> {
         self.entries.len() >= self.total
     }
 
-    /// The rows of one page of a table. Its size must divide that of the API's pages.
+    /// The rows of one page of a table. The table's page size must divide the API's page size, so that the rows lie
+    /// within one API page.
     pub async fn rows(&self, api: &Api, rows: Range<usize>) -> Result<Vec<T>> {
         if let Some(entries) = self.entries.get(rows.clone()) {
             return Ok(entries.to_vec());

@@ -5,10 +5,11 @@ use std::sync::LazyLock;
 use axum::response::{IntoResponse as _, Response};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use ring::digest::{SHA256, digest};
+use roadstead_proto::image::digest::encode_hex;
 
 pub const PREFIX: &str = "/ui/assets/";
-/// In the order in which they run.
-pub const SCRIPTS: [&str; 3] = ["htmx.min.js", "hx-sse.min.js", "page.js"];
+/// The scripts that each page loads, in the order in which they run.
+pub const SCRIPTS: [&str; 2] = ["htmx.min.js", "page.js"];
 
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
@@ -19,16 +20,15 @@ struct Asset {
     hash: String,
 }
 
-static ASSETS: LazyLock<[Asset; 5]> = LazyLock::new(|| {
+static ASSETS: LazyLock<[Asset; 4]> = LazyLock::new(|| {
     let files = [
         ("style.css", "text/css; charset=utf-8", include_str!("../assets/style.css")),
         ("mark.svg", "image/svg+xml", include_str!("../assets/mark.svg")),
         ("page.js", JAVASCRIPT, include_str!("../assets/page.js")),
         ("htmx.min.js", JAVASCRIPT, include_str!("../assets/vendor/htmx.min.js")),
-        ("hx-sse.min.js", JAVASCRIPT, include_str!("../assets/vendor/hx-sse.min.js")),
     ];
     files.map(|(name, media_type, content)| {
-        let hash = digest(&SHA256, content.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+        let hash = encode_hex(digest(&SHA256, content.as_bytes()).as_ref());
         Asset { name, media_type, content, hash }
     })
 });
@@ -49,7 +49,8 @@ pub fn address(name: &str) -> String {
 
 pub fn serve(name: &str, version: Option<&str>) -> Option<Response> {
     let asset = Asset::find(name)?;
-    // During an upgrade, the page can come from a gateway with another version.
+    // The file is cacheable only if it has the requested hash. During an upgrade, the page may have come from a gateway
+    // with another version.
     let caching = if version == Some(asset.version()) { "public, max-age=31536000, immutable" } else { "no-store" };
     Some(([(CONTENT_TYPE, asset.media_type), (CACHE_CONTROL, caching)], asset.content).into_response())
 }
@@ -59,9 +60,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn vendored_scripts_are_unchanged() {
-        let vendored =
-            ["htmx.min.js", "hx-sse.min.js"].map(|name| format!("{}  {name}\n", Asset::find(name).unwrap().hash));
-        assert_eq!(vendored.concat(), include_str!("../assets/vendor/SHA256SUMS"));
+    fn the_vendored_script_is_unchanged() {
+        let vendored = format!("{}  htmx.min.js\n", Asset::find("htmx.min.js").unwrap().hash);
+        assert_eq!(vendored, include_str!("../assets/vendor/SHA256SUMS"));
     }
 }

@@ -1,4 +1,4 @@
-//! What a request says without a session: its address, the theme, the time zone, and cookies.
+//! The parts of a browser's request that need no session: its URL, the theme, the time zone, and cookies.
 
 use std::time::Duration;
 
@@ -12,20 +12,24 @@ use roadstead_proto::text::shell_word;
 use crate::fields::{Fields, escape};
 use crate::format::LocalClock;
 
-/// Cookies are named `roadstead-…`.
+/// The name of the cookie with the colour theme. In the browser, all cookie names have the prefix `roadstead-`.
 pub const THEME: &str = "theme";
-/// What the previous request has changed. The next page shows it once.
+/// The name of the cookie with a message about the change that the previous request made. The next page shows the
+/// message once.
 pub const NOTICE: &str = "notice";
-/// Minutes east of UTC. `page.js` sets it.
+/// The name of the cookie with the browser's time zone, in minutes east of UTC. `page.js` sets it.
 const ZONE: &str = "zone";
+/// Lifetime of the cookies that hold a visitor's preferences, such as the colour theme. 400 days is the longest that
+/// browsers accept.
+pub const PREFERENCE_LIFETIME: Duration = Duration::from_hours(400 * 24);
 
 pub struct Browser {
-    /// Such as `https://images.example.com`.
+    /// The URL at which the browser reaches the gateway, such as `https://images.example.com`.
     pub base_url: String,
     pub uri: Uri,
     pub headers: HeaderMap,
     pub query: Fields,
-    /// Empty for a GET request.
+    /// The fields of the submitted form. Empty for a GET request.
     pub form: Fields,
     pub clock: LocalClock,
 }
@@ -48,12 +52,12 @@ impl Browser {
         self.base_url.split('/').nth(2).unwrap_or_default()
     }
 
-    /// The same, quoted for a command.
+    /// The host and port that clients pull from, quoted for a shell command.
     pub fn quoted_host(&self) -> String {
         shell_word(self.host())
     }
 
-    /// What clients need for this address. `None` with TLS.
+    /// Advice on configuring docker and podman for an address without TLS. `None` if the address has TLS.
     pub fn plain_http_advice(&self) -> Option<&'static str> {
         let is_loopback = ["localhost", "127.", "[::1]"].iter().any(|start| self.host().starts_with(start));
         (!self.is_secure()).then_some(if is_loopback {
@@ -79,7 +83,8 @@ impl Browser {
 
     /// The value of `Set-Cookie`. A lifetime of zero deletes the cookie.
     pub fn set_cookie(&self, name: &str, value: &str, lifetime: Duration) -> HeaderValue {
-        // Lax, so that links from other sites open signed in. `serve` refuses their forms.
+        // `SameSite=Lax` keeps the visitor signed in when following a link from another site. Forms from other sites
+        // are refused by the origin check in `serve`.
         let scope = if self.is_secure() { "Path=/; Secure" } else { "Path=/ui" };
         let name = self.cookie_name(name);
         let cookie =
@@ -91,7 +96,7 @@ impl Browser {
         self.base_url.starts_with("https:")
     }
 
-    /// Other hosts of the domain cannot set a cookie with the prefix `__Host-`.
+    /// With TLS, the name gets the prefix `__Host-`, so that other hosts of the same domain cannot set the cookie.
     fn cookie_name(&self, name: &str) -> String {
         format!("{}roadstead-{name}", if self.is_secure() { "__Host-" } else { "" })
     }
@@ -104,7 +109,8 @@ fn find_cookie(headers: &HeaderMap, wanted: &str) -> Option<String> {
     Some(percent_decode_str(value).decode_utf8().ok()?.into_owned())
 }
 
-/// An address that a request asks to be sent to, if it is a page of this interface. Otherwise the overview.
+/// Validates a redirect target from a request. Returns `wanted` if it is a page below `/ui/`, and otherwise the
+/// overview page.
 pub fn local_target(wanted: &str) -> &str {
     let is_plain = wanted.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
     let path = wanted.split(['?', '#']).next().unwrap_or_default();

@@ -1,5 +1,5 @@
-//! The cookies of a session and of a sign-in attempt. They are encrypted with the key of the cluster:
-//! every gateway can read them, and no browser can.
+//! The cookies of a browser session and of an unfinished sign-in. They are encrypted with the key of the cluster: every
+//! gateway can read them, and no browser can.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::error::{PageError, Result};
 pub const SESSION: SealedCookie =
     SealedCookie { name: "session", purpose: Purpose::Session, lifetime: SESSION_LIFETIME };
 pub const ATTEMPT: SealedCookie =
-    SealedCookie { name: "sign-in", purpose: Purpose::SignInAttempt, lifetime: Duration::from_secs(10 * 60) };
+    SealedCookie { name: "sign-in", purpose: Purpose::SignInAttempt, lifetime: Duration::from_mins(10) };
 
 pub struct SealedCookie {
     name: &'static str,
@@ -31,18 +31,18 @@ pub struct Unsealed {
 }
 
 impl SealedCookie {
-    /// The value of `Set-Cookie`.
+    /// The `Set-Cookie` value that stores `content` in encrypted form.
     pub fn set(&self, keyring: &Keyring, browser: &Browser, content: &Secret) -> Result<HeaderValue> {
         let value = seal(keyring, self.purpose, browser.clock.now.after(self.lifetime), content)?;
         Ok(browser.set_cookie(self.name, &value, self.lifetime))
     }
 
-    /// The value of `Set-Cookie`.
+    /// The `Set-Cookie` value that deletes the cookie.
     pub fn delete(&self, browser: &Browser) -> HeaderValue {
         browser.set_cookie(self.name, "", Duration::ZERO)
     }
 
-    /// `None` if the cookie is missing, changed or expired.
+    /// Decrypts the cookie. `None` if it is missing, has been tampered with, or has expired.
     pub fn get(&self, keyring: &Keyring, browser: &Browser) -> Option<Unsealed> {
         unseal(keyring, self.purpose, browser.clock.now, &browser.cookie(self.name)?)
     }
@@ -55,7 +55,8 @@ pub fn seal(keyring: &Keyring, purpose: Purpose, ends_at: Timestamp, content: &S
     Ok(URL_SAFE_NO_PAD.encode([&sealed.key_id[..], &sealed.nonce, &sealed.ciphertext].concat()))
 }
 
-/// `None` if the text is changed or expired, or has another purpose.
+/// Decrypts a cookie value or link code that `seal` has encrypted. `None` if it has been tampered with, has expired, or
+/// was encrypted for another purpose.
 pub fn unseal(keyring: &Keyring, purpose: Purpose, now: Timestamp, text: &str) -> Option<Unsealed> {
     let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
     let (key_id, rest) = bytes.split_first_chunk()?;

@@ -3,8 +3,9 @@
 use http::HeaderMap;
 use http::header::ORIGIN;
 
-/// The protection against cross-site request forgery. Scripts can set neither header. Browsers send `Sec-Fetch-Site` only over TLS
-/// and to loopback addresses, and `Origin` with every form.
+/// The protection against cross-site request forgery. It checks `Sec-Fetch-Site`, or else `Origin`; scripts can set
+/// neither header. Browsers send `Sec-Fetch-Site` only over TLS and to loopback addresses, but they send `Origin` with
+/// every form.
 pub fn is_same_origin(headers: &HeaderMap, base_url: &str) -> bool {
     match headers.get("sec-fetch-site") {
         Some(site) => site == "same-origin",

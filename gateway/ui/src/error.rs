@@ -1,4 +1,4 @@
-//! Why a page cannot be shown, and what the visitor reads then.
+//! The error type of page handlers, and the error page that it is rendered as.
 
 use askama::Template;
 use axum::response::{IntoResponse, Response};
@@ -14,7 +14,7 @@ pub const RULES_CONFLICT: &str = "Your change was not saved, because another one
 #[template(path = "error.html")]
 pub struct PageError {
     pub status: StatusCode,
-    /// The field of the request that was refused.
+    /// The name of the form field or API parameter whose value was refused, if the error is about one.
     pub field: Option<String>,
     pub message: String,
 }
@@ -35,12 +35,12 @@ impl PageError {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "The gateway’s log has the cause.")
     }
 
-    /// A value of a form is refused.
+    /// The error for an invalid value in the form field `name`.
     pub fn field(name: &str, message: impl ToString) -> Self {
         Self { field: Some(name.to_owned()), ..Self::new(StatusCode::BAD_REQUEST, message) }
     }
 
-    /// Reads the body of an error of the API.
+    /// Converts an error response of the management API, given its status and its JSON body.
     pub fn of_api(status: StatusCode, body: &[u8]) -> Self {
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
         if let Some((field, reasons)) = body["message"].as_object().and_then(|fields| fields.iter().next()) {
@@ -50,12 +50,13 @@ impl PageError {
         if let Some(text) = body["error"].as_str() {
             return Self { field: text.split(' ').next().map(str::to_owned), ..Self::new(status, text) };
         }
-        // The status and its reason come first: `503 Service Unavailable: the metadata nodes …`.
+        // Only the cause is kept. The API's message begins with the status:
+        // `503 Service Unavailable: the metadata nodes …`.
         let text = body["message"].as_str().unwrap_or_default();
         Self::new(status, text.split_once(": ").map_or("", |(_, cause)| cause))
     }
 
-    /// Whether the API refused a change because its `if_updated_at` was out of date.
+    /// Whether the API refused a change because the object was modified after the page had read it (`if_updated_at`).
     pub fn is_conflict(&self) -> bool {
         self.message == Refusal::Changed.to_string()
     }
@@ -69,7 +70,7 @@ impl PageError {
         }
     }
 
-    /// The message as a sentence that names its field.
+    /// The error message as a sentence. If the error is about a form field, the sentence begins with the field's name.
     pub fn reason(&self) -> String {
         match self.field.as_deref().filter(|field| *field != "base" && !self.message.starts_with(field)) {
             Some(field) => crate::format::sentence(&format!("{}: {}", field.replace('_', " "), self.message)),
@@ -105,14 +106,15 @@ impl From<axum::Error> for PageError {
     }
 }
 
-/// `serve` renders the error, because that needs the layout.
+/// The response only carries the error as an extension. The module `serve` renders it, because that needs the page
+/// layout.
 impl IntoResponse for PageError {
     fn into_response(self) -> Response {
         (self.status, axum::Extension(self)).into_response()
     }
 }
 
-/// Turns the answer "not found" into `None`.
+/// Turns a 404 error into `Ok(None)`.
 pub fn optional<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.status == StatusCode::NOT_FOUND => Ok(None),

@@ -4,25 +4,26 @@ use std::str::FromStr;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// Bounds the cost of looking up names.
+/// Maximum number of fields that are parsed. It bounds the cost of the linear search by name.
 const FIELDS_MAX: usize = 500;
 
-/// Characters of image names stay readable in addresses.
+/// The characters that are percent-encoded. The punctuation of image names is exempt, so that they stay readable in
+/// URLs.
 const ESCAPED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'/').remove(b':').remove(b'@');
 
-/// Has no `Debug`, because forms contain passwords.
+/// The name-value pairs of a query or a form. The type does not implement `Debug`, because forms contain passwords.
 #[derive(Clone, Default)]
 pub struct Fields(Vec<(String, String)>);
 
 impl Fields {
-    /// Browsers send every line break as CR LF. It becomes LF again, as in the text that was pasted.
+    /// Parses URL-encoded fields. Browsers send every line break as CR LF, which is converted back to LF.
     pub fn parse(encoded: &[u8]) -> Self {
         let pairs = url::form_urlencoded::parse(encoded).take(FIELDS_MAX);
         Self(pairs.map(|(name, value)| (name.into(), value.replace("\r\n", "\n"))).collect())
     }
 
-    /// Replaces a value.
+    /// Sets the field `name` to `value`, and removes its earlier values.
     #[must_use]
     pub fn with(mut self, name: &str, value: impl ToString) -> Self {
         self.0.retain(|(other, _)| other != name);
@@ -34,17 +35,17 @@ impl Fields {
         self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// All values of a name, as they were sent.
+    /// All values of the field `name`, untrimmed and in the order in which they were sent.
     pub fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         self.iter().filter(move |(other, _)| *other == name).map(|(_, value)| value)
     }
 
-    /// The first value without surrounding white space; empty if there is none.
+    /// The first value of the field `name`, trimmed. Empty if the field is missing.
     pub fn text(&self, name: &str) -> &str {
         self.all(name).next().unwrap_or_default().trim()
     }
 
-    /// `None` if the value is missing or empty.
+    /// The trimmed value of the field `name`. `None` if it is missing or empty.
     pub fn optional(&self, name: &str) -> Option<String> {
         Some(self.text(name).to_owned()).filter(|text| !text.is_empty())
     }
@@ -57,18 +58,18 @@ impl Fields {
         self.text(name).parse().ok()
     }
 
-    /// The lines of a value that are not empty.
+    /// The non-empty lines of the field `name`, each trimmed.
     pub fn lines(&self, name: &str) -> Vec<String> {
         self.text(name).lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect()
     }
 
-    /// The parts of a value between commas and white space.
+    /// Splits the value of the field `name` at commas and white space.
     pub fn words(&self, name: &str) -> Vec<String> {
         let words = self.text(name).split(|c: char| c == ',' || c.is_whitespace());
         words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
     }
 
-    /// An address with these fields as its query. Empty values are left out.
+    /// Builds a URL from `path`, with these fields as its query. Empty values are left out.
     pub fn link(&self, path: &str) -> String {
         let pairs = self.iter().filter(|(_, value)| !value.is_empty());
         let pairs: Vec<String> = pairs.map(|(name, value)| format!("{}={}", escape(name), escape(value))).collect();

@@ -1,4 +1,5 @@
-//! Numbers, sizes, durations and times as text. Units are decimal, and follow a no-break space.
+//! Formats numbers, sizes, durations and times for pages. Sizes use decimal units, and a no-break space precedes a
+//! unit.
 
 use std::borrow::Borrow;
 use std::time::Duration;
@@ -6,47 +7,18 @@ use std::time::Duration;
 use askama::filters::Safe;
 use chrono::{DateTime, Datelike as _, FixedOffset, NaiveTime, Offset as _, Utc};
 use roadstead_api::Time;
-pub use roadstead_proto::text::abbreviated;
+use roadstead_proto::text;
+pub use roadstead_proto::text::{abbreviated, account, count, counted, list, sentence, share, short_id};
 use roadstead_proto::time::Timestamp;
 
-pub const HOUR: Duration = Duration::from_secs(3600);
-pub const DAY: Duration = Duration::from_secs(24 * 3600);
-
-/// `61,204`. Numbers are borrowed because templates pass references.
-pub fn count(number: impl Borrow<u64>) -> String {
-    let digits = number.borrow().to_string();
-    let groups: Vec<_> = digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy).collect();
-    groups.join(",")
-}
-
-/// `1 pull`, `2 pulls`, `3 registries`.
-pub fn counted(number: impl Borrow<u64>, noun: &str) -> String {
-    match (*number.borrow(), noun.strip_suffix("ry")) {
-        (1, _) => format!("1 {noun}"),
-        (number, Some(stem)) => format!("{} {stem}ries", count(number)),
-        (number, None) => format!("{} {noun}s", count(number)),
-    }
-}
-
-/// `1.00 TB`, `41.8 GB`, `412 MB`.
+/// Formats a size in bytes, such as `1.00 TB`, `41.8 GB` or `412 MB`.
 pub fn bytes(number: impl Borrow<u64>) -> String {
-    roadstead_proto::text::size(*number.borrow()).replace(' ', "\u{a0}")
+    text::size(*number.borrow()).replace(' ', "\u{a0}")
 }
 
-/// `96 %`. Only nothing is 0 %, and only everything 100 %.
+/// Formats `part` as a percentage of `whole`, such as `96 %`. Returns a dash if `whole` is zero.
 pub fn percent(part: impl Borrow<u64>, whole: impl Borrow<u64>) -> String {
-    let (part, whole) = (*part.borrow(), *whole.borrow());
-    match (share(part, whole) * 100.0).round() {
-        _ if whole == 0 => "–".to_owned(),
-        0.0 if part > 0 => "<\u{a0}1\u{a0}%".to_owned(),
-        100.0 if part < whole => ">\u{a0}99\u{a0}%".to_owned(),
-        rounded => format!("{rounded}\u{a0}%"),
-    }
-}
-
-/// From 0 to 1.
-pub fn share(part: u64, whole: u64) -> f64 {
-    if whole == 0 { 0.0 } else { (part as f64 / whole as f64).min(1.0) }
+    text::percent(part, whole).replace(' ', "\u{a0}").replace('-', "–")
 }
 
 /// A measured time: `38 ms`, `2.5 s`, `10 h`.
@@ -60,7 +32,7 @@ pub fn seconds(seconds: impl Borrow<f64>) -> String {
     }
 }
 
-/// A setting, in the largest unit that divides it: `90 seconds`, `24 hours`, `7 days`.
+/// A configured duration, in the largest unit that divides it: `90 seconds`, `24 hours`, `7 days`.
 pub fn span(seconds: impl Borrow<u64>) -> String {
     match *seconds.borrow() {
         seconds if seconds % 86_400 == 0 && seconds > 86_400 => counted(seconds / 86_400, "day"),
@@ -70,7 +42,8 @@ pub fn span(seconds: impl Borrow<u64>) -> String {
     }
 }
 
-/// `$0.03`, `$1,204`, `CHF 12`. Less than a cent is not rounded to nothing.
+/// Formats an amount of money, such as `$0.03`, `$1,204` or `CHF 12`. A positive amount below one cent is shown as
+/// `< $0.01`.
 pub fn money(amount: f64, currency: &str) -> String {
     match amount {
         ..=0.0 => "–".to_owned(),
@@ -83,35 +56,6 @@ pub fn money(amount: f64, currency: &str) -> String {
 pub fn with_currency(number: &str, currency: &str) -> String {
     let space = if currency.ends_with(char::is_alphabetic) { "\u{a0}" } else { "" };
     format!("{currency}{space}{number}")
-}
-
-/// An account or a team of the API, with its name first: `token:shop` is `shop (token)`.
-pub fn account(account: impl AsRef<str>) -> String {
-    match account.as_ref().split_once(':') {
-        Some(("job", name)) if name.contains(" job ") => name.to_owned(),
-        Some((kind @ ("token" | "job" | "person"), name)) => format!("{name} ({kind})"),
-        _ => account.as_ref().to_owned(),
-    }
-}
-
-/// `a`, `a and b`, `a, b and c`.
-pub fn list<T: Borrow<str>>(items: &[T]) -> String {
-    match items {
-        [first @ .., last] if !first.is_empty() => format!("{} and {}", first.join(", "), last.borrow()),
-        _ => items.join(""),
-    }
-}
-
-/// Gives a message of the API a capital letter and a full stop.
-pub fn sentence(text: &str) -> String {
-    let mut characters = text.chars();
-    let Some(first) = characters.next() else { return String::new() };
-    format!("{}{}{}", first.to_uppercase(), characters.as_str(), if text.ends_with(['.', '?']) { "" } else { "." })
-}
-
-/// The first characters of a request ID, or of a digest without its algorithm.
-pub fn short_id(id: &str) -> String {
-    id.rsplit(':').next().unwrap_or(id).chars().take(12).collect()
 }
 
 pub fn timestamp(time: &Time) -> Timestamp {
@@ -130,10 +74,6 @@ impl LocalClock {
         Self { now, zone: FixedOffset::east_opt(i32::from(minutes_east) * 60).unwrap_or(Utc.fix()) }
     }
 
-    pub fn seconds_east(&self) -> i32 {
-        self.zone.local_minus_utc()
-    }
-
     fn local(&self, at: Timestamp) -> DateTime<FixedOffset> {
         let millis = i64::try_from(at.0).unwrap_or_default();
         DateTime::from_timestamp_millis(millis).unwrap_or_default().with_timezone(&self.zone)
@@ -144,17 +84,18 @@ impl LocalClock {
         self.local(at).format(pattern).to_string()
     }
 
-    /// When the day of this time began.
+    /// The start of the day that contains `at`, in the browser's time zone.
     pub fn midnight(&self, at: Timestamp) -> Timestamp {
         at.before((self.local(at).time() - NaiveTime::MIN).to_std().unwrap_or_default())
     }
 
-    /// A time before now, for a query of the API.
+    /// The time `span` before now, in the form that API queries take.
     pub fn before(&self, span: Duration) -> Time {
         self.now.before(span).into()
     }
 
-    /// `09:07` today, else `3 November`, with the year if it is another one.
+    /// Formats a time briefly: `09:07` if it is today, and otherwise `3 November`. The year is added unless it is the
+    /// current one.
     pub fn text(&self, time: &Time) -> String {
         let at = timestamp(time);
         let pattern = match self.local(at) {
@@ -165,7 +106,7 @@ impl LocalClock {
         self.format(at, pattern)
     }
 
-    /// A `<time>` element that is relative within the last hour.
+    /// An HTML `<time>` element. A time within the last hour is shown relative to now, such as "5 min ago".
     pub fn time(&self, time: &Time) -> Safe<String> {
         let at = timestamp(time);
         let text = match self.now.since(at).as_secs() {

@@ -12,19 +12,19 @@ use crate::browser::{Browser, NOTICE, THEME};
 use crate::components::Sign;
 use crate::error::Result;
 
-/// The labels of the menu, and the first path segments of their pages. The first segment is the link.
-const MENU: [(&str, &[&str]); 8] = [
+/// Each menu entry: its label, and the path segments after `/ui/` of the pages that belong to it. The entry links to
+/// the first of them.
+const MENU: [(&str, &[&str]); 7] = [
     ("Overview", &[""]),
     ("Registries", &["registries", "upstreams"]),
     ("Images", &["images"]),
     ("Adoption", &["adoption"]),
-    ("Live", &["live"]),
     ("Cluster", &["cluster"]),
     ("Audit log", &["audit"]),
     ("Settings", &["settings"]),
 ];
 
-/// The entries of the menu that are of use to the role of the caller.
+/// The menu entries that the caller sees. Only admins see "Cluster", and readers do not see "Audit log".
 pub fn menu(caller: &Caller) -> Vec<(&'static str, &'static [&'static str])> {
     let is_shown = |segment| match segment {
         "cluster" => caller.role == Role::Admin,
@@ -46,7 +46,8 @@ struct Layout<'a> {
     content: &'a str,
 }
 
-/// Without a caller, the page has no menu.
+/// Renders `content` inside the common page frame. If no visitor is signed in (`caller` is `None`), the page has no
+/// menu.
 pub fn render(browser: &Browser, caller: Option<&Caller>, title: &str, content: &dyn DynTemplate) -> Result {
     let theme = browser.cookie(THEME).filter(|theme| theme == "light" || theme == "dark");
     let notice =

@@ -1,4 +1,5 @@
-//! Pages that grow while long work runs. The API answers line by line, and the page is sent in the same way, so it needs no script.
+//! Pages that grow while long work runs. The API answers line by line, and the page is sent in the same way, so it
+//! needs no script.
 
 use std::convert::Infallible;
 
@@ -11,20 +12,22 @@ use roadstead_api::client::LineReader;
 use crate::api::InProcess;
 use crate::error::{PageError, Result};
 
-/// Where a page grows. Values cannot contain it, because they are escaped.
+/// The placeholder in a page at which the streamed parts are inserted. User input cannot forge it, because templates
+/// escape `<`.
 const MARK: &str = "<!--progress-->";
 
-/// The progress of long work, as the API reports it.
+/// Reads the progress reports of a long-running API call, one for each line of the streamed response.
 pub type Lines<T> = LineReader<InProcess, T>;
 
-/// Sends the parts in place of the page's [`MARK`], each as soon as it is known.
+/// Streams `page` to the browser, and inserts `parts` at its placeholder [`MARK`]. Each part is sent as soon as it is
+/// ready.
 pub async fn growing(page: Response, parts: impl Stream<Item = String> + Send + 'static) -> Result {
     let (mut head, page) = page.into_parts();
     let page = axum::body::to_bytes(page, usize::MAX).await.map_err(PageError::internal)?;
     let page = String::from_utf8_lossy(&page);
     let (before, after) = page.split_once(MARK).ok_or_else(|| PageError::internal("the page has no place to grow"))?;
     let parts = stream::iter([before.to_owned()]).chain(parts).chain(stream::iter([after.to_owned()]));
-    // nginx would hold the parts back.
+    // Without this header, nginx buffers the response and the browser sees no progress.
     head.headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
     Ok(Response::from_parts(head, Body::from_stream(parts.map(Ok::<_, Infallible>))))
 }

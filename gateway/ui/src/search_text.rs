@@ -6,16 +6,16 @@ use roadstead_proto::limits;
 /// Pages show this many digits of a digest or a request ID.
 const SHORT_ID: usize = 12;
 
-/// What the text of a search is.
+/// The kind of text that was typed into a search field.
 #[derive(Debug, PartialEq, Eq)]
 pub enum SearchText<'a> {
-    /// A part of a name, or a request ID that a client chose.
+    /// A single word: part of a name, or a request ID that a client chose itself.
     Word(&'a str),
     /// A digest, the beginning of one, or a request ID.
     Digest(&'a str),
-    /// A pull command, or a name with a host, a tag or a digest.
+    /// A pull command such as `docker pull alpine`, or an image name that includes a host, a tag or a digest.
     Image(ImageReference),
-    /// A name with spaces, or what a client printed.
+    /// Free text, such as a name that contains spaces, or an error message that a client printed.
     Prose(&'a str),
 }
 

@@ -1,7 +1,7 @@
-//! The steps of a request: origin check, form, session, page, and security headers.
+//! Handles a request to the web interface: checks its origin and session cookie, reads its form, runs the page handler,
+//! and adds security headers.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::body::Body;
@@ -14,11 +14,12 @@ use roadstead_api::{Caller, v1};
 use roadstead_base::http_server::{IncomingRequest, RequestHandler};
 use roadstead_gateway::Backend;
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::limits;
 use roadstead_proto::time::Timestamp;
 use tower::ServiceExt as _;
 
 use crate::api::{Api, InProcess};
-use crate::browser::{Browser, THEME, local_target};
+use crate::browser::{Browser, PREFERENCE_LIFETIME, THEME, local_target};
 use crate::cookie_encryption::SESSION;
 use crate::cross_site_forms::is_same_origin;
 use crate::error::{PageError, Result};
@@ -30,12 +31,12 @@ use crate::{assets, layout, pages, security_headers};
 const NO_METADATA: &str =
     "The session cannot be checked, because no metadata node answers. Run “roadstead cluster status”.";
 
-/// The largest forms hold certificate authorities or a list of images.
+/// Maximum size of a form from a signed-in visitor, in bytes. The largest forms hold CA certificates or a list of
+/// images.
 const FORM_MAX: usize = 256 * 1024;
-/// Without a session, the largest form holds a token.
+/// Maximum size of a form from a visitor who is not signed in, in bytes. The largest such form is the sign-in with a
+/// token.
 const PUBLIC_FORM_MAX: usize = 16 * 1024;
-const FORM_TIMEOUT: Duration = Duration::from_secs(10);
-const THEME_LIFETIME: Duration = Duration::from_secs(400 * 24 * 3600);
 
 /// Answers the requests below `/ui`.
 pub struct WebInterface {
@@ -48,10 +49,11 @@ impl WebInterface {
         Self::with_link(backend, None)
     }
 
-    /// The lifetime of the link begins now.
+    /// Creates the web interface with an optional one-time sign-in link. The lifetime of the link begins with this
+    /// call.
     pub fn with_link(backend: Backend, link: Option<SignInLink>) -> Self {
         let sign_in = sign_in::routes(link, &backend);
-        let router = pages::routes(&backend).merge(sign_in).route("/ui/theme", axum::routing::post(set_theme));
+        let router = pages::routes().merge(sign_in).route("/ui/theme", axum::routing::post(set_theme));
         Self { backend, router: router.fallback(|_: Visit| async { PageError::not_found() }) }
     }
 
@@ -83,7 +85,8 @@ impl WebInterface {
 
         match response.extensions_mut().remove::<PageError>() {
             Some(error) => error_page(&browser, caller.as_ref(), &error),
-            // The router's own answers, to a wrong method or a path parameter that is no number.
+            // The router itself rejects a wrong method or a non-numeric path parameter without HTML. The visitor gets
+            // the page "Not found" instead.
             None if response.status().is_client_error() && !is_html(&response) => {
                 error_page(&browser, caller.as_ref(), &PageError::not_found())
             }
@@ -91,7 +94,7 @@ impl WebInterface {
         }
     }
 
-    /// Checks the origin and the session, and reads the form.
+    /// Refuses a form from another site, checks the session cookie, and reads the form from the body.
     async fn admit(
         &self,
         api: &Api,
@@ -107,7 +110,9 @@ impl WebInterface {
         let signed_in = self.session(api, browser).await?;
         if is_form {
             let limit = if signed_in.is_some() { FORM_MAX } else { PUBLIC_FORM_MAX };
-            let Ok(Ok(form)) = tokio::time::timeout(FORM_TIMEOUT, axum::body::to_bytes(body, limit)).await else {
+            let Ok(Ok(form)) =
+                tokio::time::timeout(limits::REQUEST_BODY_TIMEOUT, axum::body::to_bytes(body, limit)).await
+            else {
                 let message = format!("The form is incomplete, or larger than {}.", crate::format::bytes(limit as u64));
                 return Err(PageError::new(StatusCode::PAYLOAD_TOO_LARGE, message));
             };
@@ -116,7 +121,7 @@ impl WebInterface {
         Ok(signed_in)
     }
 
-    /// `None` if the request has no session, or one that has ended.
+    /// Authenticates the visitor by the session cookie. `None` if there is no such cookie, or if the session has ended.
     async fn session(&self, api: &Api, browser: &Browser) -> Result<Option<(Api, Caller, Timestamp)>> {
         let Some(cookie) = SESSION.get(&self.backend.keyring, browser) else { return Ok(None) };
         let Some((token_id, token)) = cookie.content.expose().split_once(' ') else { return Ok(None) };
@@ -126,9 +131,11 @@ impl WebInterface {
             caller => caller?,
         };
         let has_ended = match self.backend.sessions.is_signed_out(&caller, cookie.ends_at).await {
-            // A revoked token can be created again with the same value.
+            // The token's ID is compared too, because a revoked token can be created again with the same value. That
+            // must not revive old sessions.
             Ok(is_signed_out) => is_signed_out || caller.token_id != token_id.parse().ok(),
-            // The browser can still delete its cookie.
+            // Signing out is allowed while the metadata store is unreachable, so that the browser can at least delete
+            // its cookie.
             Err(_) if browser.uri.path() == sign_in::SIGN_OUT => false,
             Err(_) => return Err(PageError::new(StatusCode::SERVICE_UNAVAILABLE, NO_METADATA)),
         };
@@ -154,7 +161,8 @@ fn error_page(browser: &Browser, caller: Option<&Caller>, error: &PageError) -> 
         if browser.is_partial() {
             return (StatusCode::NO_CONTENT, [("hx-refresh", "true")]).into_response();
         }
-        // The address of a form may have no page.
+        // After the sign-in, the visitor returns to the requested URL. That is skipped for a form, whose URL may accept
+        // only POST.
         let is_form = browser.headers.contains_key(ORIGIN);
         let next = Some(browser.target()).filter(|target| !is_form && *target != "/ui/").unwrap_or_default();
         return Redirect::to(&Fields::default().with("next", next).link(sign_in::PATH)).into_response();
@@ -167,6 +175,6 @@ fn error_page(browser: &Browser, caller: Option<&Caller>, error: &PageError) -> 
 
 async fn set_theme(Extension(browser): Extension<Arc<Browser>>) -> Response {
     let theme = Some(browser.form.text("theme")).filter(|theme| ["light", "dark"].contains(theme));
-    let cookie = browser.set_cookie(THEME, theme.unwrap_or_default(), THEME_LIFETIME);
+    let cookie = browser.set_cookie(THEME, theme.unwrap_or_default(), PREFERENCE_LIFETIME);
     ([(SET_COOKIE, cookie)], Redirect::to(local_target(browser.form.text("next")))).into_response()
 }

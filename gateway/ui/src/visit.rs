@@ -1,4 +1,5 @@
-//! What a page gets of a request with a session, and how it answers.
+//! The request of a signed-in visitor as page handlers receive it, with helpers for calling the API and building
+//! responses.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use http::StatusCode;
 use http::header::{CONTENT_DISPOSITION, SET_COOKIE};
 use http::request::Parts;
-use roadstead_api::{Caller, FullRegistry, FullUpstream, Group, Request, Role, v1};
+use roadstead_api::{Caller, FullRegistry, FullUpstream, Group, LinkFields, Request, Role, SharedLinkFields, v1};
 use roadstead_proto::time::Timestamp;
 use serde::de::DeserializeOwned;
 
@@ -20,10 +21,12 @@ use crate::components::Question;
 use crate::error::{PageError, Result};
 use crate::layout;
 
-/// Browsers drop a cookie above 4 KiB.
+/// Maximum length of the message that the next page shows. It is stored in a cookie, and browsers drop cookies above 4
+/// KiB.
 const NOTICE_CHARACTERS_MAX: usize = 300;
 
-/// A request with a session. Dereferences to its [`Browser`].
+/// A request from a signed-in visitor, with an API client that uses the visitor's credentials. Dereferences to its
+/// [`Browser`].
 #[derive(Clone)]
 pub struct Visit {
     pub api: Api,
@@ -53,22 +56,25 @@ impl Visit {
         self.caller.role == Role::Admin
     }
 
-    /// Whether the visitor may change the objects of its own group. Only decides which buttons a page has.
+    /// Whether the visitor may change the objects of its own group. This only decides what a page offers; the API
+    /// enforces the role.
     pub fn is_maintainer(&self) -> bool {
         self.caller.role != Role::Reader
     }
 
-    /// The same for the objects of a given group.
+    /// Whether the visitor may change the objects of `group`. This only decides what a page offers; the API enforces
+    /// the role.
     pub fn may_change(&self, group: u64) -> bool {
         self.is_admin() || (self.is_maintainer() && self.caller.group_id == group)
     }
 
-    /// Whether an upstream belongs to another group, so that the visitor does not see its cache.
+    /// Whether an upstream belongs to another group, whose cached images the visitor may not see. Always false for an
+    /// admin.
     pub fn is_foreign(&self, upstream: &FullUpstream) -> bool {
         !self.is_admin() && upstream.common.group_id != self.caller.group_id
     }
 
-    /// The first 2,000 entries of a list.
+    /// Reads a paginated list from the API, up to 2,000 entries.
     pub async fn list<T: DeserializeOwned>(&self, request: Request<Vec<T>>) -> Result<Vec<T>> {
         Ok(self.api.list(request, LIST_MAX).await?.entries)
     }
@@ -89,35 +95,51 @@ impl Visit {
         self.api.call(v1::SHOW_REGISTRY.id(id)).await
     }
 
-    /// Also finds an upstream that another group shares.
+    /// Reads an upstream. It may belong to another group, if a registry of the visitor's group uses it.
     pub async fn upstream(&self, id: u64) -> Result<FullUpstream> {
         self.api.call(v1::SHOW_UPSTREAM.id(id)).await
     }
 
-    /// Refuses the form of an object that the visitor cannot change.
+    /// Appends an existing upstream to a registry. This may expose another group's upstream to anonymous clients; an
+    /// admin confirms that with the form field `open_shared_upstreams`.
+    pub async fn link_upstream(&self, registry_id: u64, upstream_id: u64) -> Result<()> {
+        let common = LinkFields { registry_id, upstream_id };
+        let fields = SharedLinkFields { common, open_shared_upstreams: self.form.parsed("open_shared_upstreams") };
+        self.api.call(v1::CREATE_LINK.fields(&fields)).await.map(drop)
+    }
+
+    /// Fails with 403 unless the visitor may change the objects of `group`.
     pub fn check_may_change(&self, group: u64) -> Result<()> {
         if self.may_change(group) { Ok(()) } else { Err(PageError::new(StatusCode::FORBIDDEN, "")) }
     }
 
-    /// Answers with a page in the layout.
+    /// Fails with 403 unless the visitor is an admin. Handlers call this first, so that no other visitor is asked to
+    /// confirm an action that the API would refuse.
+    pub fn check_admin(&self) -> Result<()> {
+        if self.is_admin() { Ok(()) } else { Err(PageError::new(StatusCode::FORBIDDEN, "")) }
+    }
+
+    /// Renders `content` inside the common page frame, with the menu for this visitor.
     pub fn page(&self, title: &str, content: &dyn DynTemplate) -> Result {
         layout::render(self, Some(&self.caller), title, content)
     }
 
-    /// Answers a form that has changed something. The next page shows the notice once.
+    /// Redirects to `next` after a form has changed something. A cookie carries `notice` to that page, which shows it
+    /// once.
     pub fn done(&self, next: &str, notice: impl AsRef<str>) -> Result {
         let notice: String = notice.as_ref().chars().take(NOTICE_CHARACTERS_MAX).collect();
         let cookie = self.set_cookie(NOTICE, &notice, Duration::from_secs(30));
         Ok(([(SET_COOKIE, cookie)], Redirect::to(next)).into_response())
     }
 
-    /// Passes an answer of the API on as a file, such as CSV.
+    /// Sends an API request, and returns its response to the browser as a file download, such as CSV.
     pub async fn download<T>(&self, request: Request<T>, file_name: &'static str) -> Result {
         let answer = self.api.send(request.read_as()).await?;
         Ok(([(CONTENT_DISPOSITION, format!("attachment; filename=\"{file_name}\""))], answer).into_response())
     }
 
-    /// The page that asks the question, or `None` if the form already has the answer. That page sends the same form again.
+    /// Returns the confirmation page for `question`, or `None` if the submitted form is already confirmed. The
+    /// confirmation page submits the same form again, with the answer added.
     pub fn ask(&self, question: Question) -> Result<Option<Response>> {
         if question.is_answered(&self.form) {
             return Ok(None);

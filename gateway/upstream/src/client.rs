@@ -1,8 +1,11 @@
-//! What the requests to upstreams share: the transport, limits, and remembered answers.
+//! The client that all requests to upstreams share. It holds the HTTP transport, the concurrency limits, the circuit
+//! breakers, and cached tokens and challenges.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::metrics::UpstreamMetrics;
+use crate::parallel_ranges::{Host, SpeedUp};
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, Method, StatusCode};
 use roadstead_base::config::Timeouts;
@@ -11,9 +14,8 @@ use roadstead_base::limits::buffer_memory::{Buffer, BufferBudget, BufferOwner};
 use roadstead_base::limits::concurrency::{Requester, SourceLimits};
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::memory::ttl_cache::Remembered;
-use roadstead_base::metadata::snapshot::UpstreamView;
-use roadstead_base::metrics::UpstreamMetrics;
 use roadstead_base::telemetry::steps;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::upstream::{Origin, SourceId, UpstreamUrl};
@@ -23,12 +25,11 @@ use roadstead_proto::metadata::fleet::{SourceFailure, SourceStatus};
 use roadstead_proto::records::statistics::Counts;
 use roadstead_proto::time::{Monotonic, Timestamp};
 use roadstead_proto::{limits, trace};
-use roadstead_storage::parallel_ranges::{Host, SpeedUp};
 use tokio::sync::mpsc;
 use url::Url;
 
-use crate::authentication::bearer_token::{Authorization, UpstreamTokens};
-use crate::authentication::challenge::SentChallenge;
+use crate::authentication::bearer_token_and_realm_trust::{Authorization, UpstreamTokens};
+use crate::authentication::parse_challenge::SentChallenge;
 use crate::authentication::refused_password_backoff::{CredentialGuard, RefusedCredentials, UpstreamAccount};
 use crate::error::UpstreamFault;
 use crate::health::by_source::{Circuit, CircuitBreakers, REPORTED_SOURCES_MAX};
@@ -37,16 +38,19 @@ use crate::passwords::Passwords;
 use crate::requests::classify_response::retry_after;
 use crate::requests::concurrency_limits::request_slots;
 use crate::requests::deadline::Deadline;
-use crate::requests::named_host;
+use crate::requests::host_in_errors;
 use crate::requests::statistics::{RequestCounter, StatisticsSink};
 
-/// How long a source gets no ranges after it has ignored or refused one, or has damaged a layer; and a busy host fewer.
-pub(super) const RANGES_PAUSE: Duration = Duration::from_secs(10 * 60);
+/// How long parallel range requests to an upstream are avoided after it has ignored or refused one, or has sent a
+/// damaged layer. A host that reports overload also gets fewer connections for ranges and prefetches for this long.
+pub(super) const RANGES_PAUSE: Duration = Duration::from_mins(10);
 
-/// How long a request that was refused beside speed-ups waits for their connections to close. It doubles.
+/// The first pause before a request is repeated after a 429 or 503. The gateway's own parallel range requests and
+/// prefetches may have overloaded the host, and the pause gives them time to close. It doubles with each repeat.
 const FIRST_PAUSE_AFTER_REFUSAL: Duration = Duration::from_millis(100);
 const REFUSALS_MAX: u32 = 5;
-/// The only pause if the refusal has `Retry-After`. If the next one has it too, the speed-ups were not the cause.
+/// The pause before a request is repeated, once, after a 429 or 503 with `Retry-After`. The gateway closes its parallel
+/// range requests and prefetches meanwhile, in case they caused the overload.
 const PAUSE_BEFORE_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) type ChallengeKey = (UpstreamId, SourceId, RepositoryName);
@@ -62,19 +66,22 @@ pub(super) struct Hop<'a> {
 }
 
 pub struct UpstreamClient {
-    /// Limits requests that wait for response headers.
+    /// Limits how many upstream requests may wait for their response headers at once.
     requests: Arc<SourceLimits>,
     pub(super) exchange: Arc<dyn HttpExchange>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) tokens: Arc<UpstreamTokens>,
-    /// The last challenge of each repository.
+    /// The last `WWW-Authenticate` challenge of each repository, so that later requests can authenticate without a 401
+    /// first.
     pub(super) challenges: Remembered<ChallengeKey, SentChallenge>,
-    /// The last challenge of each source without an account, if it has asked for nothing but the pull of its repository.
+    /// The last challenge of each upstream without credentials, for reuse with its other repositories. It is kept only
+    /// if it asked for nothing but the `pull` scope of its repository.
     pub(super) anonymous_challenges: Cache<(UpstreamId, SourceId), SentChallenge>,
-    /// Sources that have ignored or refused ranges, with the length of their pause.
+    /// The upstreams that get no parallel range requests for now, because they have ignored or refused one. The value
+    /// is how long this lasts.
     pub(super) without_ranges: Remembered<SourceId, Duration>,
     hosts: Cache<Origin, Arc<Host>>,
-    /// Where each source has last sent a blob from: its own origin, or the target of its redirect.
+    /// For each upstream, the origin that served its last blob: the registry itself, or the target of its redirect.
     pub(super) blob_origins: Cache<SourceId, Origin>,
     pub(super) guard: Arc<CredentialGuard>,
     pub(super) breakers: CircuitBreakers,
@@ -84,8 +91,9 @@ pub struct UpstreamClient {
 }
 
 impl UpstreamClient {
-    /// Creates a client over a transport. `stagger` is how much longer this gateway waits than one from which an
-    /// upstream requested a wait. The receiver gets a message whenever an upstream refuses its stored credentials.
+    /// Creates a client that sends its requests over `exchange`. If another gateway reports an upstream's
+    /// `Retry-After`, this gateway waits that long plus `stagger`, so that the gateways do not all retry at once. The
+    /// returned receiver gets a message whenever an upstream refuses its stored credentials.
     pub fn new(
         exchange: Arc<dyn HttpExchange>,
         clock: Arc<dyn Clock>,
@@ -133,44 +141,47 @@ impl UpstreamClient {
     /// Checks whether an upstream may have this address.
     ///
     /// # Errors
-    /// If the address is not open to upstreams.
+    /// If the network policy forbids the address.
     pub async fn check_address(&self, url: &UpstreamUrl) -> Result<(), ForbiddenAddress> {
         self.exchange.check_address(url).await
     }
 
-    /// Whether the connection error for this address would reveal something about a network that is open to upstreams.
+    /// Whether a connection error for this URL could reveal something about a private network that the operator has
+    /// allowed for upstreams.
     pub async fn reveals_network(&self, url: &UpstreamUrl) -> bool {
         self.exchange.reveals_network(url).await
     }
 
-    /// The fault with which the circuit breaker refuses requests now, if it does. Counts as a request that was not
-    /// sent.
+    /// If the circuit breaker refuses requests now, returns the error for such a request. The refusal is then also
+    /// counted in the metrics and statistics.
     pub fn open_fault(&self, view: &UpstreamView, circuit: Circuit, requester: &Requester) -> Option<UpstreamFault> {
         let fault = self.breakers.refusal(view, circuit, self.clock.monotonic())?;
         self.metrics.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());
-        // The same steps as for a request that is sent: a pause would show that the host exists.
+        // The pull's trace shows this refused request as if it had been sent and had failed. Users can read the trace,
+        // and a difference would reveal whether an internal host exists.
         trace::step(|| steps::asked(&view.upstream.settings.name));
         trace::step(|| fault.step(&view.upstream.settings.name));
         self.counter(view, requester).paused();
         Some(fault)
     }
 
-    /// Whether the circuit breaker is closed, so that no other upstream has to be asked instead.
+    /// Whether the upstream's circuit breaker is closed, which means that requests to it are sent normally.
     pub fn is_available(&self, view: &UpstreamView, circuit: Circuit) -> bool {
         self.breakers.is_closed(view, circuit)
     }
 
-    /// The last rate budget that the upstream has reported, unless its window has ended.
+    /// What the upstream last reported about its rate limit. `None` if the time window of that report has ended.
     pub fn rate_budget(&self, view: &UpstreamView) -> Option<RateLimitStatus> {
         self.breakers.rate_budget(view).filter(|budget| budget.is_valid(self.clock.monotonic()))
     }
 
-    /// Whether the rest of the upstream's rate budget is for clients.
+    /// Whether the upstream's rate limit is so nearly reached that optional requests should be skipped, which leaves
+    /// the rest to the pulls of clients.
     pub fn is_rate_budget_low(&self, view: &UpstreamView) -> bool {
         self.breakers.rate_budget(view).is_some_and(|budget| budget.is_low(self.clock.monotonic()))
     }
 
-    /// Whether nothing is left of it.
+    /// Whether the upstream reports that no request is left in the current window of its rate limit.
     pub fn is_rate_budget_used_up(&self, view: &UpstreamView) -> bool {
         self.rate_budget(view).is_some_and(|budget| budget.answer.remaining == 0)
     }
@@ -180,7 +191,8 @@ impl UpstreamClient {
         self.breakers.refusal(view, circuit, self.clock.monotonic()).is_some()
     }
 
-    /// Notes a repository that an upstream has delivered before the start, to check its password with.
+    /// Notes a repository that the upstream served before this gateway started. It is used to test the upstream's
+    /// password.
     pub fn add_known_repository(&self, view: &UpstreamView, repository: &RepositoryName) {
         if let Ok(repository) = view.upstream.settings.url.repository(repository) {
             self.guard.record_repository(&UpstreamAccount::of(view), &repository);
@@ -193,30 +205,33 @@ impl UpstreamClient {
         fault.is_some_and(|fault| fault.code() == ErrorCode::ResourceExhausted)
     }
 
-    /// Whether requests of a group to an upstream wait for their turn.
+    /// Whether requests of `group` to this upstream are queued because of a concurrency limit.
     pub fn has_queue(&self, group: GroupId, view: &UpstreamView) -> bool {
         self.guard.has_queue(&view.source) || self.requests.has_queue(group, &view.source)
     }
 
-    /// How long a tag that was confirmed at `checked_at` counts as fresh: its upstream's validity, stretched as the
-    /// rate budget shrinks.
+    /// How long a cached tag counts as fresh after the upstream confirmed it at `checked_at`. This is the configured
+    /// lifetime, extended if the upstream's rate limit is nearly used up.
     pub fn validity(&self, view: &UpstreamView, tag: &Tag, checked_at: Timestamp, now: Timestamp) -> Duration {
         self.stretched(view, view.upstream.settings.lifetime(tag).0, checked_at, now)
     }
 
-    /// The interval after `since` until an upstream is asked again, stretched in the same way.
+    /// How long to wait after `since` before the upstream is asked again. This is `pause`, extended if the upstream's
+    /// rate limit is nearly used up.
     pub fn stretched(&self, view: &UpstreamView, pause: Duration, since: Timestamp, now: Timestamp) -> Duration {
         let monotonic = self.clock.monotonic();
         self.breakers.stretched(view, pause, monotonic.before(now.since(since)), monotonic)
     }
 
-    /// Rate budgets, waits, recoveries and sign-ins, for the other gateways.
+    /// What this gateway tells the other gateways about upstreams: remaining rate limits, `Retry-After` waits,
+    /// recoveries from outages, and successful sign-ins.
     pub fn source_statuses(&self) -> Vec<SourceStatus> {
         let now = self.clock.monotonic();
         self.breakers.report(now).into_iter().chain(self.guard.report(now)).take(REPORTED_SOURCES_MAX).collect()
     }
 
-    /// The sources whose last request or sign-in failed at this gateway, which has the name `gateway`.
+    /// The upstream accounts whose last request or sign-in failed at this gateway. `gateway` is this gateway's name,
+    /// for the report.
     pub fn failing_sources(&self, gateway: &str) -> Vec<SourceStatus> {
         let now = self.clock.monotonic();
         let status = |(group, source, at, fault): (GroupId, SourceId, Monotonic, UpstreamFault)| {
@@ -229,14 +244,18 @@ impl UpstreamClient {
             };
             SourceStatus { failure: Some(failure), ..SourceStatus::new(group, source) }
         };
-        // Two limits, so that refusals, which last for days, do not hide an outage.
+        // Problems with credentials may fill only half of the report. They are listed for days, and could otherwise
+        // crowd out a current outage.
         let refusals = self.guard.failures(now).chain(self.tokens.passwords.failures()).take(REPORTED_SOURCES_MAX / 2);
         refusals.chain(self.breakers.failures(now)).take(REPORTED_SOURCES_MAX).map(status).collect()
     }
 
-    /// Applies the reports of other gateways, which were requested at `requested_at`.
+    /// Adopts what other gateways have learnt about upstreams, such as rate limits and recoveries. `requested_at` is
+    /// when this gateway asked for these reports.
     pub fn apply_source_statuses(&self, statuses: &[SourceStatus], requested_at: Monotonic) {
-        statuses.iter().for_each(|status| self.guard.apply(status, requested_at));
+        for status in statuses {
+            self.guard.apply(status, requested_at);
+        }
         self.breakers.apply(statuses, requested_at, self.clock.monotonic());
     }
 
@@ -253,14 +272,15 @@ impl UpstreamClient {
         RequestCounter::new(Arc::clone(&self.statistics), Arc::clone(&self.clock), view.upstream.id, requester)
     }
 
-    /// Counts a fault for content that turned out to be damaged after its request had succeeded.
+    /// Counts an upstream error in the statistics, because a download succeeded but its content turned out to be
+    /// damaged.
     pub fn count_damage(&self, view: &UpstreamView, requester: &Requester) {
         self.counter(view, requester).add_total(Counts { upstream_faults: 1, ..Counts::default() });
-        // Its ranges may be what is wrong.
+        // The upstream's range responses may have caused the damage, so ranges are avoided for a while.
         self.avoid_ranges(view, RANGES_PAUSE);
     }
 
-    /// Downloads from this source use one connection for `pause`, unless a longer pause has begun.
+    /// Turns off parallel range requests to this upstream for the duration `pause`, unless a longer pause is in effect.
     pub(super) fn avoid_ranges(&self, view: &UpstreamView, pause: Duration) {
         if self.without_ranges.get(&view.source).is_none_or(|running| running <= pause) {
             self.without_ranges.insert(view.source.clone(), pause, pause);
@@ -271,14 +291,16 @@ impl UpstreamClient {
         self.hosts.get_or_default(&Origin::of(url))
     }
 
-    /// Permits a prefetch, unless the host of the upstream's blobs has refused as many connections.
+    /// Reserves an extra connection for prefetching a blob. `None` if the host that serves the upstream's blobs has
+    /// recently reported overload, and accepts no further ones.
     pub fn speed_up(&self, view: &UpstreamView) -> Option<SpeedUp> {
         let own = || Origin::of(&view.upstream.settings.url.api(""));
         self.hosts.get_or_default(&self.blob_origins.get(&view.source).unwrap_or_else(own)).speed_up()
     }
 
-    /// Withdraws the speed-ups at the host of `url` if `fault` says that it is busy. If they may be the cause, waits until the
-    /// request is worth repeating, and returns `true`. It has been repeated `repeats` times.
+    /// Handles a 429 or 503 from the host of `url` by closing the gateway's optional connections (ranges and
+    /// prefetches) to it. If they may have caused the refusal, waits briefly and returns `true`: the caller should
+    /// repeat the request. `repeats` is the number of repeats so far.
     pub(super) async fn gives_way(
         &self,
         view: &UpstreamView,
@@ -293,7 +315,8 @@ impl UpstreamClient {
         ) {
             return false;
         }
-        // The first prefetches count at the registry, because the target of its redirects is not known yet.
+        // The extra connections are also closed at the registry's own host. Prefetches are counted for that host until
+        // it is known where the registry redirects blob requests to.
         let hosts = [url, &view.upstream.settings.url.api("")].map(|url| self.host(url).give_way(RANGES_PAUSE));
         let (pause, most) = match fault.retry_after() {
             Some(_) => (PAUSE_BEFORE_RETRY_AFTER, 1),
@@ -333,7 +356,7 @@ impl UpstreamClient {
         }
     }
 
-    /// Sends one HTTP request when it is its turn.
+    /// Waits for a concurrency slot, then sends one HTTP request.
     pub(super) async fn send_once(
         &self,
         view: &UpstreamView,
@@ -341,9 +364,12 @@ impl UpstreamClient {
         authorization: Option<&Authorization>,
         deadline: &Deadline,
     ) -> Result<HttpResponse, UpstreamFault> {
-        // Response headers may take hundreds of KiB until they are complete.
+        // The number of requests that wait for headers is limited to bound memory use: incomplete response headers may
+        // take hundreds of KiB for each request.
         let _slot = deadline.turn(&self.requests, &view.source).await?;
-        headers.extend(authorization.map(|authorization| (AUTHORIZATION, authorization.header.clone())));
+        if let Some(authorization) = authorization {
+            headers.insert(AUTHORIZATION, authorization.header.clone());
+        }
         let timeout = deadline.remaining();
         if timeout.is_zero() {
             return Err(deadline.over());
@@ -353,7 +379,7 @@ impl UpstreamClient {
         let request =
             HttpRequest { method, url: url.clone(), headers, body: None, timeout, bulk, referred_by, group, ca };
         deadline.waits_for(url);
-        named_host::send(&*self.exchange, request).await
+        host_in_errors::send(&*self.exchange, request).await
     }
 }
 

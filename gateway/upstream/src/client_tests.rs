@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::requests::classify_response::retry_after;
-use crate::requests::redirect::redirect_target;
+use crate::requests::redirect_url::redirect_target;
 
 fn parse_wait(text: &str, now: u64) -> Option<Duration> {
     let mut headers = HeaderMap::new();
@@ -75,7 +75,7 @@ proptest! {
 
     #[test]
     fn any_text_is_a_bounded_wait_or_none(text in "[0-9]{0,30}|[ -~]{0,40}|(Mon|Sun), [0-9]{2} Jan [0-9]{4} [0-9:]{8} GMT", now: u64) {
-        prop_assert!(parse_wait(&text, now).is_none_or(|wait| wait <= limits::RETRY_AFTER_MAX));
+        prop_assert!(parse_wait(&text, now).is_none_or(|wait| wait <= limits::RATE_WINDOW_MAX));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Results of upstream requests other than the content: misses and faults.
 //!
-//! The two are never mixed. After "not here", the upstream lookup asks the next upstream. A fault stops the lookup,
-//! because a lower upstream could serve another image of the same name.
+//! The two are never mixed. After a miss ("not here"), the lookup asks the next upstream. A fault stops the lookup,
+//! because a later upstream could serve another image of the same name.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use roadstead_proto::configuration::upstream::NOT_RENEWED;
 use roadstead_proto::error::ErrorCode;
 use roadstead_proto::records::story::{Cause, Step};
 
-/// The upstream responded that it does not have the content, or not for this gateway.
+/// The upstream responded that it does not have the content, or denied this gateway access to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UpstreamMiss {
-    /// 404.
+    /// The upstream responded with 404 Not Found.
     NotFound,
     /// 401 or 403 from the registry, although the token endpoint gave a token (or anonymous access was tried).
     Denied,
@@ -38,7 +38,7 @@ impl UpstreamMiss {
         }
     }
 
-    /// The answer as a step of a pull.
+    /// Describes this "not found" or "no access" response as an entry for the trace of a pull.
     pub fn step(self, upstream: &str) -> Step {
         if self == Self::NotFound { steps::not_here(upstream) } else { steps::no_access(upstream) }
     }
@@ -49,9 +49,10 @@ impl UpstreamMiss {
 /// copy is served.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpstreamDenial {
-    /// The status for the client.
+    /// The HTTP status that the pulling client receives.
     pub status: StatusCode,
-    /// The error code (distribution specification, "Error Codes"), or one of the registry's own.
+    /// The error code for the client: one from the distribution specification ("Error Codes"), or a custom code of the
+    /// upstream.
     pub code: String,
     pub message: String,
 }
@@ -65,13 +66,13 @@ pub enum UpstreamFault {
     /// The connection failed or broke.
     #[error("it gives no answer; {SEE_LOG}")]
     Connection(String),
-    /// The upstream is at an address that is closed to upstreams, or leads to one.
+    /// The network policy forbids the address of the upstream, or the address of its redirect or token realm.
     #[error("it gives no answer; {SEE_LOG}")]
     ForbiddenAddress(String),
     /// No response in time.
     #[error("it gives no answer; {SEE_LOG}")]
     Timeout(String),
-    /// 429.
+    /// The upstream responded with 429 Too Many Requests.
     #[error("responded with 429 Too Many Requests")]
     RateLimited {
         /// The wait from `Retry-After`.
@@ -90,14 +91,14 @@ pub enum UpstreamFault {
     /// The stored credentials cannot be decrypted.
     #[error("the stored credentials cannot be decrypted; {SEE_LOG}")]
     CredentialsSealed(String),
-    /// A cloud or a file gives no password, and the last one has expired.
+    /// No new password could be obtained from the cloud or the password file, and the previous one has expired.
     #[error("{NOT_RENEWED}: {0}")]
     NotRenewed(String),
     /// The token realm is on a host that must not get the credentials.
     #[error("its token endpoint {FOREIGN_REALM}; the gateway's log has the host")]
     ForeignRealm(String),
-    /// The target of a redirect did not have the content: the link expired, or a firewall answers for the target, whose
-    /// host is the second field. The registry itself has just confirmed that it has the content.
+    /// The registry redirected the request, but the target did not deliver the content: the signed link has expired, or
+    /// a firewall answered instead. The fields are the target's status and its host.
     #[error("the redirect target responded with {0}")]
     RedirectTarget(StatusCode, String),
     /// A redirect that the gateway does not follow.
@@ -112,7 +113,7 @@ pub enum UpstreamFault {
     /// The response was not read to its end, because the memory for buffers is used up.
     #[error(transparent)]
     Full(#[from] BuffersFull),
-    /// No request was sent: it waited too long for its turn in this gateway.
+    /// No request was sent: it waited too long in this gateway's queue for the upstream.
     #[error("too many requests of this gateway wait for the upstream")]
     QueueFull,
     /// The upstream refuses the image and gives a reason.
@@ -121,9 +122,9 @@ pub enum UpstreamFault {
     /// No request was sent: the upstream failed recently, and requests to it are paused.
     #[error("{}", after_pause(.fault))]
     Paused {
-        /// The earlier fault.
+        /// The earlier failure that caused the pause.
         fault: Box<UpstreamFault>,
-        /// The remaining time.
+        /// The time until requests to the upstream are allowed again.
         retry_in: Duration,
     },
 }
@@ -132,7 +133,8 @@ const SEE_LOG: &str = "the gateway's log has the cause";
 const FOREIGN_REALM: &str = "is on another domain or lacks HTTPS, so the credentials were not sent; the upstream's setting \
                              `token_host` (--token-host) allows a host on another domain";
 
-/// A pause after a failed connection has the same text as the fault, so that the two tell nothing about the internal network.
+/// The message for a request that the circuit breaker refused. After a connection failure it does not mention the
+/// pause, so that clients cannot use the difference to explore the internal network.
 fn after_pause(fault: &UpstreamFault) -> String {
     if fault.is_unreachable() {
         return fault.to_string();
@@ -156,7 +158,7 @@ impl UpstreamFault {
         Self::Paused { fault: Box::new(self), retry_in }
     }
 
-    /// The error code that callers base decisions on.
+    /// The category of this error. Callers match on it instead of on the variants.
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::Paused { fault, .. } => fault.code(),
@@ -193,15 +195,17 @@ impl UpstreamFault {
         }
     }
 
-    /// Whether other requests for the same content would get the same answer. A loop depends on the way that a request came,
-    /// which its client can invent. A pause, and a fault that begins one, have an end of their own.
+    /// Whether other requests for the same content would fail in the same way, so that they can be given this error
+    /// too. That is not so if this gateway is overloaded. It is not so for a request loop, which is detected by a
+    /// header that a client can forge. Pauses, rate limits and refused credentials are excluded too, because they end
+    /// at a set time.
     pub fn applies_to_others(&self) -> bool {
         let is_loop = matches!(self, Self::Denied(denial) if denial.status == StatusCode::LOOP_DETECTED);
         let is_pause = matches!(self, Self::Paused { .. } | Self::RateLimited { .. } | Self::CredentialsRefused(_));
         !self.is_own() && !is_loop && !is_pause
     }
 
-    /// When the upstream may be asked again.
+    /// How long to wait before the upstream is asked again, if that is known.
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::RateLimited { retry_after } | Self::Status { retry_after, .. } => *retry_after,
@@ -210,7 +214,8 @@ impl UpstreamFault {
         }
     }
 
-    /// The fault with its cause, which may name internal hosts and addresses. Only for the log and for admins.
+    /// The error message with the underlying cause, which may name internal hosts and addresses. Only for the log and
+    /// for admins.
     pub fn detail(&self) -> String {
         match self {
             Self::Connection(cause) => format!("connection failed: {cause}"),
@@ -235,7 +240,8 @@ impl UpstreamFault {
         }
     }
 
-    /// The fault as a step of a pull. Like `Display`, its text reveals nothing of the internal network.
+    /// Describes the fault as an entry for the trace of a pull. Like `Display`, the text reveals nothing about the
+    /// internal network.
     pub fn step(&self, upstream: &str) -> Step {
         let fault = match self {
             Self::Paused { fault, .. } => fault,
@@ -269,8 +275,8 @@ impl UpstreamFault {
         Step::failure(cause, format!("Upstream `{upstream}` {text}.{pause}")).with_detail(self.detail())
     }
 
-    /// Label for `Cache-Status` and the audit log. A closed address looks like an unknown host, so that clients cannot find out
-    /// which names the internal network has.
+    /// Label for `Cache-Status` and the audit log. A forbidden address gets the same label as an unknown host, so that
+    /// clients cannot find out which names exist in the internal network.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::ForbiddenAddress(_) => "connection",
@@ -283,7 +289,8 @@ impl UpstreamFault {
         matches!(self, Self::Connection(_) | Self::ForbiddenAddress(_))
     }
 
-    /// Label for metrics, and for other gateways.
+    /// The label of this error in metrics and in reports to other gateways. Unlike `reason`, it is not meant for
+    /// clients.
     pub fn exact_reason(&self) -> &'static str {
         match self {
             Self::Connection(_) => "connection",
@@ -317,11 +324,12 @@ impl UpstreamFault {
     }
 }
 
-/// The answer of an upstream that did not fail.
+/// The result of an upstream request that did not fail: either the content, or the statement that the upstream does not
+/// have it.
 #[derive(Debug, Clone)]
 pub enum UpstreamAnswer<T> {
     Here(T),
-    /// The upstream does not have the content, or not for this gateway.
+    /// The upstream does not have the content, or denies this gateway access to it.
     NotHere(UpstreamMiss),
 }
 
@@ -345,12 +353,12 @@ pub fn transport_fault(error: ExchangeError) -> UpstreamFault {
 /// The beginning of the message of [`Unresolved`].
 pub(super) const UNRESOLVED: &str = "the host name does not resolve";
 
-/// Whether nothing was sent because the host name is unknown or resolves to a closed address. Responses to users must
-/// not distinguish the two, because that would reveal which names the internal network has.
+/// Whether nothing was sent because the host name is unknown or resolves to an address that the network policy forbids.
+/// Responses to users must not distinguish the two, because that would reveal which names the internal network has.
 pub fn is_unresolvable_or_forbidden(fault: &UpstreamFault) -> bool {
     match fault {
         UpstreamFault::ForbiddenAddress(_) => true,
-        // All other code treats this like any failed connection.
+        // An unresolvable name has no variant of its own, because all other code treats it like any failed connection.
         UpstreamFault::Connection(reason) => reason.starts_with(UNRESOLVED),
         _ => false,
     }

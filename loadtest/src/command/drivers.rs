@@ -1,5 +1,6 @@
-//! Several machines share a job. They exchange lines of JSON over TCP: the joining driver sends a [`Greeting`]; the leading one sends a
-//! [`Job`], and gets a [`Sample`] each second until it ends. `null` in place of a job stops the running one. No clocks have to agree.
+//! Lets load drivers on several machines share a job. They exchange lines of JSON over TCP: the joining driver sends a
+//! [`Greeting`]; the leading one sends a [`Job`], and gets a [`Sample`] each second until it ends. `null` in place of a
+//! job stops the running one. No clocks have to agree.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -39,8 +40,9 @@ pub(super) fn token_variable(server: usize) -> String {
 }
 
 impl AccessArgs {
-    /// Each server has its own variable, so that a comparison sends no token to another product. Tokens have no flag, because the report
-    /// contains the command line.
+    /// Reads the token for a server from the environment. Each server has its own variable, so that a comparison does
+    /// not send one server's token to another. There is no flag for tokens, because the report contains the command
+    /// line.
     pub(super) fn access(&self, server: usize) -> anyhow::Result<Arc<Access>> {
         let token = std::env::var(token_variable(server)).ok().filter(|token| !token.is_empty());
         let login = token.as_deref().map(str::trim).map(|token| token.split_once(':').unwrap_or(("loadtest", token)));
@@ -83,7 +85,8 @@ impl Link {
         self.stream.write_all(line.as_bytes()).await.with_context(|| format!("the driver at {} has left", self.peer))
     }
 
-    /// `None` when the connection is closed. Loses nothing if it is dropped while it waits.
+    /// Reads the next line of JSON from the other load driver. `None` when the connection is closed. Cancel safe: a
+    /// partly read line is kept for the next call.
     async fn receive<T: DeserializeOwned>(&mut self) -> anyhow::Result<Option<T>> {
         (&mut self.stream).take((LINE_MAX - self.line.len()) as u64).read_until(b'\n', &mut self.line).await?;
         let line = std::mem::take(&mut self.line);
@@ -96,7 +99,7 @@ impl Link {
     }
 }
 
-/// This machine, and those that have joined it.
+/// The load drivers of a test: this machine, and the machines that have joined it.
 pub(super) struct Drivers {
     pub(super) access: AccessArgs,
     pub(super) machines: Vec<String>,
@@ -133,7 +136,7 @@ impl Drivers {
         Ok(drivers)
     }
 
-    /// Runs a job on all drivers, and passes on their samples of each second.
+    /// Runs a job on all drivers, and calls `each_second` once a second with the samples of all drivers.
     pub(super) async fn play(
         &mut self,
         mut job: Job,
@@ -158,7 +161,9 @@ impl Drivers {
                     link.send(&()).await?;
                 }
                 let sample: Sample = link.expect().await?;
-                others.extend((!sample.is_last).then_some(link));
+                if !sample.is_last {
+                    others.push(link);
+                }
                 samples.push(sample);
             }
             each_second(&samples);
@@ -188,7 +193,9 @@ pub(crate) async fn join(Args { leader, servers, access }: Args) -> anyhow::Resu
             }
         }
         let access = access.access(job.server)?;
-        job.work.iter().for_each(|work| eprintln!("{}: pulling from {}", work.load.name, job.prefixes.join(", ")));
+        for work in &job.work {
+            eprintln!("{}: pulling from {}", work.load.name, job.prefixes.join(", "));
+        }
         let stop = CancellationToken::new();
         let mut running = job.start(&access, &stop)?;
         loop {

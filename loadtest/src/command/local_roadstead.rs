@@ -12,7 +12,8 @@ use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-/// Dropping it ends the server and deletes its data.
+/// A `roadstead serve` child process with a temporary data directory. Dropping this value kills the server and deletes
+/// its data.
 pub(super) struct LocalRoadstead {
     program: PathBuf,
     process: Child,
@@ -92,20 +93,22 @@ impl LocalRoadstead {
 
 impl Drop for LocalRoadstead {
     fn drop(&mut self) {
-        // The data is deleted next, so a graceful shutdown would save nothing.
+        // The server is killed, and not shut down gracefully, because its data directory is deleted next anyway.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
 }
 
-/// The user's settings and proxies do not apply. Ctrl-C does not reach the process, so that running pulls can complete.
+/// A command with an empty environment, so that the user's settings and proxies do not apply. It runs in its own
+/// process group, so that Ctrl-C does not reach it and running pulls can complete.
 fn command(program: &Path, directory: &Path) -> Command {
     let mut command = Command::new(program);
     command.env_clear().env("HOME", directory).current_dir(directory).stdin(Stdio::null()).process_group(0);
     command
 }
 
-/// Completes at SIGTERM, SIGQUIT or SIGHUP. Their default action would leave a [`LocalRoadstead`] running.
+/// Completes at SIGTERM, SIGQUIT or SIGHUP. Without a handler, these signals would end this program and leave its
+/// [`LocalRoadstead`] running.
 pub(super) async fn terminated() -> io::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut quit = signal(SignalKind::quit())?;

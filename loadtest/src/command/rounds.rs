@@ -1,4 +1,5 @@
-//! Plays a scenario. In each round, the servers take turns at each stage: the loads that run at the same time.
+//! Runs a scenario. A stage is a set of loads that run at the same time. In each round, every stage is run against each
+//! server in turn.
 
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
@@ -10,7 +11,7 @@ use roadstead_loadtest::driver::scenario::{Event, Load, Scenario};
 use roadstead_loadtest::driver::units::Span;
 use roadstead_loadtest::driver::{Job, Sample, Work};
 use roadstead_loadtest::puller::Tally;
-use roadstead_loadtest::registry::{Change, Upstream};
+use roadstead_synthetic::registry::{Change, Upstream};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -19,18 +20,19 @@ use super::drivers::{Drivers, token_variable};
 use super::report::{Cost, LoadResult, format};
 use super::servers::{Server, read_monitor};
 
-/// Without a terminal, the seconds between two lines of progress.
+/// Seconds between two progress lines, if the output is not a terminal.
 const LINE_SECONDS: u64 = 5;
 
-/// Undoes what the events of the last turn did to the upstream.
-const RESET: &str = "faults = []\nquirks = []\nrates = []\nbandwidth = {}\nauth = 'none'\nredirect = false\nrelease = true\ndown = false";
+/// The settings, in TOML, that return the synthetic upstream to normal. They undo any faults and limits that the
+/// previous part of the test has set.
+const RESET: &str = "faults = []\nquirks = []\nbandwidth = {}\nrelease = true\ndown = false";
 
 pub(super) struct Plan {
     pub(super) scenario: Scenario,
     pub(super) servers: Vec<Server>,
-    /// Empty if the images are synthetic.
+    /// The images named on the command line. Empty if the test uses synthetic images.
     pub(super) images: Vec<String>,
-    /// Names of events with their shell commands.
+    /// The shell commands from `--on`, each with the name of the scenario event at which it runs.
     pub(super) commands: Vec<(String, String)>,
     pub(super) rounds: u32,
     /// Serves the synthetic images.
@@ -38,7 +40,8 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Sentences for the report, which would otherwise show a failover that never happened.
+    /// A note for the report about each scenario event that did nothing, because no `--on` command was given for it.
+    /// Without the note, the report could show, for example, a failover that never happened.
     pub(super) fn events_without_effect(&self) -> Vec<String> {
         let idle = self.scenario.events().filter(|event| {
             event.rebuild.is_none()
@@ -49,14 +52,14 @@ impl Plan {
     }
 }
 
-/// One stage against one server.
+/// One run of a stage (the loads that run at the same time) against one server.
 struct Turn<'a> {
     plan: &'a Plan,
     loads: &'a [Load],
     server: &'a Server,
     position: usize,
     upstream: Option<&'a Upstream>,
-    /// The images when the stage begins, and after each of its rebuilds.
+    /// The synthetic images at the start of the stage, and after each event that rebuilds them.
     versions: &'a [ImageSet],
     stop: &'a CancellationToken,
 }
@@ -135,15 +138,21 @@ impl Turn<'_> {
         }
     }
 
-    /// Resets the upstream, and pulls the images of warm loads at each address.
+    /// Resets the upstream, and warms the cache: the images of each load with `warm` are pulled through each address of
+    /// the server.
     async fn prepare(&self, drivers: &mut Drivers, is_cold: bool) -> anyhow::Result<()> {
         if let Some(upstream) = self.upstream {
-            // Other drivers may ask for a new tag a moment before its event. A tag that moves begins at its first version.
-            self.versions.iter().rev().for_each(|version| version.push(upstream));
+            // All versions of the images are pushed in advance, because another load driver may request a new tag
+            // slightly before the rebuild that creates it. They are pushed in reverse order, so that a tag that moves
+            // points at its first version.
+            for version in self.versions.iter().rev() {
+                version.push(upstream);
+            }
             upstream.change(toml::from_str::<Change>(RESET)?).await?;
             upstream.change(self.plan.scenario.upstream.clone()).await?;
         }
-        let (name, runners) = ("Warming the cache".to_owned(), self.server.prefixes.len() as u64);
+        let name = "Warming the cache".to_owned();
+        let runners = self.server.prefixes.len() as u64;
         let warm: Vec<_> = self.loads.iter().filter(|load| load.warm && is_cold).collect();
         if warm.is_empty() || self.server.is_baseline {
             return Ok(());
@@ -178,10 +187,12 @@ impl Turn<'_> {
         for event in self.events().filter(|event| event.at.0.is_zero()) {
             self.apply(event, &mut versions).await?;
         }
-        let client = drivers.access.access(server)?.client(true);
+        let client = drivers.access.access(server)?.client();
         let mut readings = vec![None; self.server.monitors.len()];
         self.read_monitors(&client, &mut readings, &mut Cost::default()).await;
-        self.upstream.iter().for_each(|upstream| upstream.reset_counters());
+        if let Some(upstream) = self.upstream {
+            upstream.reset_counters();
+        }
 
         let job = self.job(self.loads.iter().cloned(), usize::MAX);
         let of_rounds =
@@ -191,7 +202,9 @@ impl Turn<'_> {
             if self.plan.servers.len() > 1 { format!(", {}{of_rounds}", self.server.name) } else { of_rounds },
         );
         let (mut of_drivers, mut cost) = (Cost::default(), Cost::default());
-        results.iter_mut().for_each(|result| result.servers[server].begin_round());
+        for result in results.iter_mut() {
+            result.servers[server].begin_round();
+        }
         let began = Instant::now();
         let pulls = drivers.play(job, self.stop, |samples| {
             display.show(samples);
@@ -224,8 +237,11 @@ impl Turn<'_> {
         if let Some(counters) = self.upstream.map(|upstream| upstream.counters()) {
             (cost.upstream_bytes, cost.upstream_requests) = (Some(counters.bytes()), Some(counters.total()));
         }
-        (cost.seconds, cost.pulls) = (began.elapsed().as_secs_f64(), display.total.latencies.count());
-        [of_drivers, cost].iter().for_each(|cost| results[0].servers[server].cost.get_or_insert_default().add(cost));
+        cost.seconds = began.elapsed().as_secs_f64();
+        cost.pulls = display.total.latencies.count();
+        let total = results[0].servers[server].cost.get_or_insert_default();
+        total.add(&of_drivers);
+        total.add(&cost);
         later.next().filter(|_| !self.server.is_baseline).map_or(Ok(()), |event| {
             Err(anyhow!("the load ended before the event “{}”, which did not happen", event.name))
         })
@@ -236,10 +252,14 @@ impl Turn<'_> {
             eprintln!("Event: {}", event.name);
         }
         if let Some(upstream) = self.upstream {
-            event.rebuild.iter().zip(versions).for_each(|(_, version)| version.push(upstream));
+            if event.rebuild.is_some()
+                && let Some(version) = versions.next()
+            {
+                version.push(upstream);
+            }
             upstream.change(event.upstream.clone().unwrap_or_default()).await?;
         }
-        // The commands act on the server under test.
+        // The `--on` commands act on the server under test, so they are not run for the baseline without a cache.
         if self.server.is_baseline {
             return Ok(());
         }
@@ -252,7 +272,8 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Adds the processor time since the last readings. A process that is down counts nothing, and one that has restarted counts from zero.
+    /// Adds to `cost` the processor time that the server's processes have used since `readings`. A process that is down
+    /// adds nothing, and one that has restarted counts from zero.
     async fn read_monitors(&self, client: &reqwest::Client, readings: &mut [Option<f64>], cost: &mut Cost) {
         let read =
             futures::future::join_all(self.server.monitors.iter().map(|monitor| read_monitor(client, monitor))).await;
@@ -268,15 +289,15 @@ impl Turn<'_> {
     }
 }
 
-/// A bar on a terminal, and otherwise a line every few seconds. Both go to standard error.
+/// Shows progress on standard error: a bar on a terminal, and otherwise a line every few seconds.
 struct LiveDisplay {
     bar: ProgressBar,
-    /// The end of the job: in seconds, or else in pulls.
+    /// The duration of the job in seconds. If it is `None`, progress is measured against `pulls`.
     time: Option<u64>,
     pulls: u64,
     seconds: u64,
     total: Tally,
-    /// Since the last line.
+    /// The counts since the last progress line.
     recent: Tally,
     recent_since: Instant,
 }

@@ -13,7 +13,7 @@ use roadstead_loadtest::driver::process::{describe_machine, processor_time};
 use roadstead_loadtest::driver::scenario::{BUILT_IN, Load, Scenario};
 use roadstead_loadtest::driver::units::Span;
 use roadstead_loadtest::puller::{ClientKind, ImageName};
-use roadstead_loadtest::registry::{Config, Upstream};
+use roadstead_synthetic::registry::{Config, Upstream};
 use tokio_util::sync::CancellationToken;
 
 use super::BAD_USAGE;
@@ -140,10 +140,12 @@ impl LoadArgs {
         load.max_p99 = self.max_p99.or(load.max_p99);
         load.verify &= !self.no_verify;
         if self.time.is_some() || self.pulls.is_some() {
-            // A shorter or longer load keeps its shape.
+            // Scale the ramp-up and the times of the events to the new duration.
             if let Some((new, old)) = self.time.zip(load.time).filter(|(_, old)| !old.0.is_zero()) {
                 let moments = load.events.iter_mut().map(|event| &mut event.at).chain([&mut load.ramp]);
-                moments.for_each(|moment| moment.0 = new.0.mul_f64(moment.0.div_duration_f64(old.0).min(1.0)));
+                for moment in moments {
+                    moment.0 = new.0.mul_f64(moment.0.div_duration_f64(old.0).min(1.0));
+                }
             }
             (load.time, load.pulls) = (self.time, self.pulls);
         }
@@ -164,9 +166,11 @@ impl Args {
     fn plan(&self) -> anyhow::Result<(Plan, String)> {
         let text = self.scenario_text()?;
         let mut scenario: Scenario = toml::from_str(&text).context("cannot parse the scenario")?;
-        scenario.loads.iter_mut().for_each(|load| self.load.apply(load));
+        for load in &mut scenario.loads {
+            self.load.apply(load);
+        }
         scenario.check()?;
-        // The title may name what the command line has replaced.
+        // The scenario's title may mention sizes or images that the command line has overridden.
         if self.load.changes_the_size() || !self.images.is_empty() {
             scenario.title.clear();
         }
@@ -229,17 +233,18 @@ impl Args {
         }
         let roadstead = LocalRoadstead::start(&[&format!("--upstream=driver={url}")]).await?;
         plan.servers[0] = Server::at("Roadstead", &format!("{}/all", roadstead.url));
-        // Systems without `/proc` cannot monitor it.
+        // The server is monitored only on systems that have `/proc`.
         plan.servers[0].monitors.extend(processor_time(&[roadstead.id()]).map(|_| roadstead.id().to_string()));
         Ok(Some(roadstead))
     }
 
-    /// A sentence about the machine of each server. It reads all monitors, so that a wrong address does not cost a warm-up.
+    /// A sentence about the machine of each server. Reads every `--monitor` once, so that a wrong address fails before
+    /// the cache is warmed.
     async fn describe_machines(&self, servers: &[Server]) -> anyhow::Result<Vec<String>> {
         if self.start_roadstead {
             return Ok(vec![format!("Roadstead: the driver’s machine ({})", describe_machine())]);
         }
-        let client = self.access.access(0)?.client(true);
+        let client = self.access.access(0)?.client();
         let mut sentences = Vec::new();
         for server in servers.iter().filter(|server| !server.is_baseline) {
             let machines = server.describe_machines(&client).await?;
@@ -254,14 +259,14 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let stop = CancellationToken::new();
     let has_begun = Cell::new(false);
     let starts_roadstead = args.start_roadstead;
-    // A signal drops the test, and with it the temporary Roadstead.
+    // On a signal, the future of the test is dropped, which also kills the temporary Roadstead server.
     tokio::select! {
         biased;
         signal = interrupted(&has_begun, &stop) => signal?,
         signal = terminated(), if starts_roadstead => signal?,
         code = test(args, &has_begun, &stop) => return code,
     }
-    // The runtime would wait for images that are still being hashed.
+    // Exit at once. Dropping the runtime would wait for the blocking tasks that still hash images.
     std::process::exit(130)
 }
 
@@ -274,7 +279,7 @@ async fn test(args: Args, has_begun: &Cell<bool>, stop: &CancellationToken) -> a
         }
     };
     let prints_json = args.json.as_ref().is_some_and(|path| path.as_os_str() == "-");
-    // A wrong path must not cost the results of a long run.
+    // Open the report files now, so that a wrong path fails before a long run and not after it.
     let json = args.json.as_ref().filter(|_| !prints_json);
     for path in args.html.iter().chain(json) {
         File::options()
@@ -313,7 +318,8 @@ async fn test(args: Args, has_begun: &Cell<bool>, stop: &CancellationToken) -> a
     Ok(if report.passed { ExitCode::SUCCESS } else { missed })
 }
 
-/// Completes at Ctrl-C. Once the loads have begun, the first one only stops them.
+/// Completes at Ctrl-C. Once the loads have begun, the first Ctrl-C only stops them, and the future completes at the
+/// second.
 async fn interrupted(has_begun: &Cell<bool>, stop: &CancellationToken) -> std::io::Result<()> {
     tokio::signal::ctrl_c().await?;
     if has_begun.get() {

@@ -10,7 +10,7 @@ use roadstead_loadtest::puller::ImageName;
 
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// `[NAME=]VALUE,VALUE,…`
+/// The value of a flag such as `--server`, in the form `[NAME=]VALUE,VALUE,…`: a list with an optional server name.
 #[derive(Clone, Debug)]
 pub(super) struct Named {
     name: Option<String>,
@@ -28,7 +28,7 @@ impl FromStr for Named {
 }
 
 impl Named {
-    /// Which server the flag is for. It needs no name if there is only one.
+    /// The index of the server that this flag value names. The name may be left out if there is only one server.
     pub(super) fn position(&self, servers: &[String]) -> Option<usize> {
         servers.iter().position(|server| self.name.as_ref().map_or(servers.len() == 1, |name| name == server))
     }
@@ -49,12 +49,14 @@ pub(super) struct Server {
     pub(super) name: String,
     pub(super) prefixes: Vec<String>,
     pub(super) monitors: Vec<String>,
-    /// Whether this is the synthetic upstream itself, which the driver has added to show the same pulls without a cache.
+    /// Whether this "server" is the synthetic upstream itself. The driver pulls from it directly, to measure the same
+    /// pulls without a cache.
     pub(super) is_baseline: bool,
 }
 
 impl Server {
-    /// Without `--server` there is one, whose address is part of the names of the images.
+    /// The servers that `--server` and `--monitor` describe. Without `--server` there is a single server, and each
+    /// image name contains its address.
     pub(super) fn all(flags: &[Named], monitors: &[Named]) -> anyhow::Result<Vec<Self>> {
         let mut servers: Vec<Self> = Vec::new();
         for flag in flags {
@@ -84,7 +86,7 @@ impl Server {
         Self { name: name.to_owned(), prefixes: vec![format!("{url}/")], ..Self::default() }
     }
 
-    /// What the monitors tell about the machines of the server. Fails if one of them cannot be read.
+    /// Describes the machines of the server, from its `--monitor` sources. Fails if a source cannot be read.
     pub(super) async fn describe_machines(&self, client: &reqwest::Client) -> anyhow::Result<Option<String>> {
         let mut machines = Vec::new();
         for monitor in &self.monitors {
@@ -111,7 +113,8 @@ impl Server {
     }
 }
 
-/// The processor seconds so far and the resident bytes of a local process, or of one that has Prometheus metrics.
+/// Reads the processor seconds used so far and the resident bytes of a process. `monitor` is the id of a local process,
+/// or the URL of Prometheus metrics.
 pub(super) async fn read_monitor(client: &reqwest::Client, monitor: &str) -> anyhow::Result<(f64, u64)> {
     if let Ok(pid) = monitor.parse() {
         return Ok((processor_time(&[pid])?.as_secs_f64(), current_resident(&[pid])?));

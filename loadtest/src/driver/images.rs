@@ -1,21 +1,23 @@
 //! The synthetic images of a scenario.
 
 use super::scenario::{ImageFamily, Scenario};
-use crate::content::digest_of;
-use crate::image::Image;
-use crate::registry::Upstream;
+use roadstead_synthetic::content::digest_of;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::Upstream;
 
-/// The images of all families at one time.
+/// One version of all synthetic images of a scenario. A family is an `[[image]]` entry: images of the same shape.
 #[derive(Clone, Debug, Default)]
 pub struct ImageSet {
-    /// Depends on the content, so that a cache never answers with the manifest of an earlier run.
+    /// The tag of all images. It is derived from their digests, so that a cache never answers with a manifest of an
+    /// earlier run.
     pub tag: String,
-    /// The family, the repository and the image.
+    /// Each image, with the name of its `[[image]]` entry in the scenario file, and its repository.
     images: Vec<(String, String, Image)>,
 }
 
 impl ImageSet {
-    /// The images at the start, and after each rebuild in the order of the file. Hashes all layers, and blocks.
+    /// The images at the start, and after each `rebuild` event, in the order of the scenario file. Blocks the thread
+    /// while it hashes all layers.
     pub fn versions(scenario: &Scenario, seed: u64) -> Vec<Self> {
         let mut versions = vec![Self::default().rebuilt(&scenario.images, seed, None)];
         for event in scenario.events().filter(|event| event.rebuild.is_some()) {
@@ -30,7 +32,8 @@ impl ImageSet {
         versions
     }
 
-    /// With new content for one family and those built on it, or for all.
+    /// Returns a copy in which the images of the `[[image]]` entry named `only` have new content, as do all images
+    /// based on them. With `None`, all images get new content.
     fn rebuilt(&self, families: &[ImageFamily], seed: u64, only: Option<&String>) -> Self {
         let mut images: Vec<(String, String, Image)> = Vec::new();
         let mut changed: Vec<_> = only.into_iter().collect();
@@ -43,7 +46,8 @@ impl ImageSet {
             let sizes: Vec<_> = layers.iter().map(|size| size.0).collect();
             for number in 1..=count.unwrap_or(1) {
                 let mut builder =
-                    Image::builder(crate::content::mix(seed).wrapping_add(images.len() as u64)).layers(&sizes);
+                    Image::builder(roadstead_synthetic::content::mix(seed).wrapping_add(images.len() as u64))
+                        .layers(&sizes);
                 if let Some((.., base)) = images.iter().find(|(family, ..)| Some(family) == base.as_ref()) {
                     builder = builder.base(base);
                 }
@@ -54,7 +58,8 @@ impl ImageSet {
         Self { tag: digest_of(digests.as_bytes())["sha256:".len()..][..12].to_owned(), images }
     }
 
-    /// The repositories of these families, or of all. The families take turns, so that each has popular images.
+    /// The repositories of the named `[[image]]` entries (families), or of all entries if `families` is empty. The list
+    /// is in order of popularity, and interleaves the families so that each has popular images.
     pub fn repositories(&self, families: &[String]) -> Vec<String> {
         let wanted = self.images.chunk_by(|one, next| one.0 == next.0);
         let wanted = wanted.filter(|images| families.is_empty() || families.contains(&images[0].0));
@@ -64,6 +69,8 @@ impl ImageSet {
     }
 
     pub fn push(&self, upstream: &Upstream) {
-        self.images.iter().for_each(|(_, repository, image)| upstream.push(repository, &self.tag, image));
+        for (_, repository, image) in &self.images {
+            upstream.push(repository, &self.tag, image);
+        }
     }
 }

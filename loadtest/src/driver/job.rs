@@ -1,4 +1,4 @@
-//! The runners of one machine.
+//! Runs the runners (simulated clients) of one load driver, and samples their results each second.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,45 +18,48 @@ use crate::puller::{Access, ImageName, Options, Session, SharedTally, Tally};
 
 const SAMPLE_PERIOD: Duration = Duration::from_secs(1);
 
-/// Loads that run at the same time against one server.
+/// The work that a load driver is given: groups of simulated clients (loads) that run at the same time against one
+/// server.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Job {
     /// The names of all servers of the test, and which of them this job is for.
     pub servers: Vec<String>,
     pub server: usize,
-    /// Each driver does all of a warm-up, and its runners stay with their address.
+    /// Whether the job only fills the cache. Each driver then pulls all images through every address, without failover
+    /// to another address.
     pub is_warm_up: bool,
-    /// What stands before the name of an image, for each address of the server.
+    /// The prefix of image names (host and path), for each address of the server.
     pub prefixes: Vec<String>,
     pub work: Vec<Work>,
-    /// What stands after the name of an image, and from when on; in order of time.
+    /// The suffixes of image names (`:tag`), each with the time from which it is pulled. Sorted by time.
     pub tags: Vec<(Span, String)>,
-    /// This driver has the runners and pulls whose number, divided by `drivers`, leaves `driver`.
+    /// The index of this load driver, out of `drivers`. It handles the simulated clients and pulls whose number modulo
+    /// `drivers` equals this index.
     pub driver: u64,
     pub drivers: u64,
 }
 
-/// A load with the names of its images, the most popular first.
+/// A group of simulated clients (a load), and the names of the images that they pull, the most popular first.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Work {
     pub load: Load,
     pub images: Vec<String>,
 }
 
-/// What happened on one machine since the last sample.
+/// The pull counts and the processor use of one load-generating machine since its previous sample.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Sample {
-    /// One for each load.
+    /// The counts and latencies of pulls, one entry for each load of the job.
     pub tallies: Vec<Tally>,
     pub processor_seconds: f64,
-    /// The part of its processors that the driver used, from 0 to 1.
+    /// The fraction of the available processors that the driver used, from 0 to 1.
     pub driver_busy: f64,
-    /// The same for all processes of the machine.
+    /// The fraction of the machine's processors that all processes together used, from 0 to 1.
     pub machine_busy: f64,
     pub is_last: bool,
 }
 
-/// Dropping it ends its pulls.
+/// A job that was started. Dropping it aborts the running pulls.
 #[derive(Debug)]
 pub struct RunningJob {
     runners: JoinSet<()>,
@@ -73,36 +76,39 @@ struct ProcessorUsage {
 }
 
 impl ProcessorUsage {
-    /// Zero on systems without `/proc`.
+    /// Reads the processor time that this process and the whole machine have used so far. Both are zero on systems
+    /// without `/proc`.
     fn now() -> Self {
         let driver = processor_time(&[std::process::id()]).unwrap_or_default();
         Self { at: Instant::now(), driver, machine: machine_ticks().unwrap_or_default() }
     }
 }
 
-/// What the runners of a load share.
+/// The state that the simulated clients (runners) of one load share.
 struct Runners {
     load: Load,
     options: Options,
-    /// For each tag, its time and the names of each image at each address.
+    /// For each tag: the time from which it is pulled, and the full names, indexed by image and then by server address.
     names: Vec<(Duration, Vec<Vec<ImageName>>)>,
     popularity: Popularity,
     is_warm_up: bool,
     drivers: u64,
-    /// The number of the next pull of an open loop.
+    /// The number of the next pull, if the load has a fixed rate.
     next_pull: AtomicU64,
     began: Instant,
     stop: CancellationToken,
 }
 
 impl Job {
-    /// Starts the runners. After `stop`, they complete their pulls and begin no more.
+    /// Starts the simulated clients. Once `stop` is cancelled, they complete their pulls and begin no more.
     ///
     /// # Errors
     ///
     /// When a name or a load is invalid.
     pub fn start(self, access: &Arc<Access>, stop: &CancellationToken) -> anyhow::Result<RunningJob> {
-        let (mut runners, mut tallies, usage) = (JoinSet::new(), Vec::new(), ProcessorUsage::now());
+        let mut runners = JoinSet::new();
+        let mut tallies = Vec::new();
+        let usage = ProcessorUsage::now();
         for Work { mut load, images } in self.work {
             if self.is_warm_up {
                 load.runners = self.prefixes.len() as u64;
@@ -147,7 +153,7 @@ impl Job {
 }
 
 impl RunningJob {
-    /// Waits for the next full second, or for the end of the job.
+    /// Waits for the next full second, or for the end of the job. Returns what was measured since the previous call.
     pub async fn sample(&mut self) -> Sample {
         let all_ended = async {
             while let Some(ended) = self.runners.join_next().await {
@@ -159,7 +165,8 @@ impl RunningJob {
         let before = std::mem::replace(&mut self.usage, ProcessorUsage::now());
         let ProcessorUsage { at, driver, machine } = self.usage;
         let processor_seconds = driver.saturating_sub(before.driver).as_secs_f64();
-        // The kernel counts in ticks, which say nothing about a much shorter time.
+        // The kernel counts processor time in ticks of 10 ms, so the utilisation of a very short last sample would be
+        // meaningless.
         let seconds = (at - before.at).max(SAMPLE_PERIOD / 2).as_secs_f64();
         Sample {
             tallies: self.tallies.iter().map(|tally| std::mem::take(&mut *tally.lock())).collect(),
@@ -192,7 +199,8 @@ impl Runners {
             if pull >= pulls || load.time.is_some_and(|time| due >= *began + time.0) {
                 break;
             }
-            // A timer waits for the next millisecond, also if it is due.
+            // Sleep only if the pull is not due yet: tokio's timer waits for the next millisecond even if the deadline
+            // has passed.
             if due > Instant::now() {
                 self.stop.run_until_cancelled(sleep_until(due)).await;
             }
@@ -206,7 +214,8 @@ impl Runners {
             }
             let names = if self.is_warm_up { &tag.1[image][address..=address] } else { &tag.1[image] };
             let pulling = session.get_or_insert_with(|| Session::new(options.clone(), address)).pull(names);
-            // The time counts from when the pull was due. A pull that waits for a free runner is as late for its user as a slow one.
+            // Timeout and latency count from when the pull was due, not from when it began. Waiting for a free
+            // simulated client delays a user as much as a slow response does.
             let result = timeout_at(due + load.timeout.0, pulling).await;
             let now = Instant::now();
             let is_failed = !matches!(result, Ok(Ok(())));
@@ -219,7 +228,8 @@ impl Runners {
                     Err(_) => tally.fail(format!("not complete after {}", String::from(load.timeout)), 1),
                 }
             }
-            // Equal pauses would keep the runners in step. Without a pause, a server that is down would count millions of failures.
+            // The pause between pulls varies, so that the simulated clients do not stay in step. After a failure it is
+            // at least 100 ms; otherwise a server that is down would cause millions of failures.
             let pause = load.pause.0.mul_f64(0.5 + chance(!pull));
             free_at = now + if is_failed { pause.max(Duration::from_millis(100)) } else { pause };
         }

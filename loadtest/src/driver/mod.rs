@@ -1,4 +1,4 @@
-//! The load of one machine. `command/` of the program coordinates machines, and writes the report.
+//! Generates the load on one machine. The binary's `command/` modules coordinate several machines and write the report.
 
 pub mod images;
 mod job;

@@ -22,13 +22,13 @@ pub fn processor_time(pids: &[u32]) -> io::Result<Duration> {
     Ok(TICK * u32::try_from(ticks).unwrap_or(u32::MAX))
 }
 
-/// The ticks of all processors of the machine since its start: those in which they worked, and all.
+/// The processor ticks of the machine since it booted: the busy ticks, and the total.
 pub(super) fn machine_ticks() -> Option<(u64, u64)> {
     let stat = fs::read_to_string("/proc/stat").ok()?;
     let ticks: Vec<u64> =
         stat.lines().next()?.split_whitespace().filter_map(|field| field.parse().ok()).take(8).collect();
     let all = ticks.iter().sum();
-    // The fields are `idle` and `iowait`.
+    // The two subtracted fields are `idle` and `iowait`.
     Some((all - ticks.get(3..5)?.iter().sum::<u64>(), all))
 }
 
@@ -66,7 +66,7 @@ pub fn current_resident(pids: &[u32]) -> io::Result<u64> {
     resident(pids, "VmRSS")
 }
 
-/// Resets the peak to the current resident memory.
+/// Resets the kernel's record of the peak resident memory of these processes to their current use.
 ///
 /// # Errors
 ///
@@ -106,7 +106,8 @@ fn missing_field(pid: u32, field: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("process {pid}: /proc has no field {field}"))
 }
 
-/// User and system time. The process name before them is in parentheses and may itself contain parentheses.
+/// Returns the sum of user and system ticks from `/proc/<pid>/stat`. The process name before these fields is in
+/// parentheses and may itself contain parentheses.
 fn parse_ticks(stat: &str) -> Option<u64> {
     let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(11);
     let user = fields.next()?.parse::<u64>().ok()?;

@@ -7,9 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::units::{Size, Span};
 use crate::puller::ClientKind;
-use crate::registry::Change;
+use roadstead_synthetic::registry::Change;
 
-/// Each image is hashed before the run, and each runner has connections of its own.
+/// Limits on the size of a scenario. They exist because each image is hashed before the run, and each runner (simulated
+/// client) opens its own connections.
 const IMAGES_MAX: u64 = 10_000;
 const BYTES_MAX: u64 = 1 << 40;
 const RUNNERS_MAX: u64 = 100_000;
@@ -55,38 +56,42 @@ pub struct ImageFamily {
     pub name: String,
     pub layers: Vec<Size>,
     pub count: Option<u32>,
-    /// An earlier family, whose first image is below the layers.
+    /// The name of an earlier `[[image]]` entry in the scenario file. The layers of its first image become the base
+    /// layers of these images.
     pub base: Option<String>,
 }
 
-/// Runners that behave alike. The report has a chart for each load.
+/// A group of runners (simulated clients) with the same behaviour. The report has a chart for each load.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Load {
     pub name: String,
-    /// Runs at the same time as the load before it, and not after it.
+    /// Whether this load runs at the same time as the previous one, instead of after it.
     pub beside: bool,
     pub client: ClientKind,
     pub runners: u64,
-    /// Pulls per second that are due, however fast the server is (open loop). Without it, each runner pulls again after its pause.
+    /// The number of pulls to start each second, however fast the server is (open loop). Without it, each simulated
+    /// client starts its next pull `pause` after the previous one has ended.
     pub rate: Option<f64>,
     pub ramp: Span,
     pub pause: Span,
     pub time: Option<Span>,
     pub pulls: Option<u64>,
-    /// Names of families; all if empty.
+    /// The names of the scenario's `[[image]]` entries whose images are pulled. Empty means all.
     pub images: Vec<String>,
-    /// The exponent of Zipf's law. With 0, the images are pulled in turn.
+    /// How unequal the popularity of the images is, as the exponent of Zipf's law. With 0, the images are pulled in
+    /// turn.
     pub zipf: f64,
     /// Whether each image is pulled before the measurement.
     pub warm: bool,
-    /// The wait after that, in which a cache writes the images to its store.
+    /// How long to wait after warming the cache, so that it can write the images to its store.
     pub settle: Span,
-    /// The address of the server that the runners try first, counted from 1. By default they are spread.
+    /// Which of the server's addresses the simulated clients try first, counted from 1. By default, the clients are
+    /// spread over all addresses.
     pub address: Option<usize>,
-    /// Bytes per second of each runner.
+    /// The download limit of each simulated client, in bytes per second.
     pub bandwidth: Option<Size>,
-    /// Added to each request.
+    /// A delay before each request, which simulates network latency.
     pub latency: Span,
     pub verify: bool,
     pub timeout: Span,
@@ -117,7 +122,7 @@ impl Default for Load {
             bandwidth: None,
             latency: Span::default(),
             verify: true,
-            timeout: Span(Duration::from_secs(600)),
+            timeout: Span(Duration::from_mins(10)),
             max_p99: None,
             max_failed_percent: 0.0,
             min_rate: None,
@@ -126,22 +131,24 @@ impl Default for Load {
     }
 }
 
-/// Something that happens during a load.
+/// An action at a set time during a load test, such as rebuilding images or changing the upstream's behaviour.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Event {
     pub at: Span,
-    /// Marks the chart. `--on` runs a command by this name.
+    /// The label of the event in the chart. `--on NAME=COMMAND` attaches a shell command to it.
     pub name: String,
-    /// The family that gets new layers. Those that are built on it get new layers too.
+    /// The name of the `[[image]]` entry whose images get new layers at this event. Images that are based on them get
+    /// new layers too.
     pub rebuild: Option<String>,
-    /// Whether the rebuild moves the tag. Otherwise the runners pull a new tag from then on.
+    /// Whether the rebuilt images are pushed under the existing tag. Otherwise the simulated clients pull a new tag
+    /// from then on.
     pub keep_tag: bool,
     pub upstream: Option<Change>,
 }
 
 impl Scenario {
-    /// The loads that run at the same time, in order.
+    /// Splits the scenario's loads into consecutive stages. The loads of one stage run at the same time.
     pub fn stages(&self) -> impl Iterator<Item = &[Load]> {
         self.loads.chunk_by(|_, next| next.beside)
     }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use crate::content::mix;
+use roadstead_synthetic::content::mix;
 
-/// The time of a pull in an open loop, whose rate rises evenly during the ramp.
+/// When pull number `pull` is due, counted from the start of a load with a fixed rate. The rate rises linearly from
+/// zero during `ramp`.
 pub(super) fn due(pull: u64, rate: f64, ramp: Duration) -> Duration {
     let (at_full_rate, ramp) = (pull as f64 / rate, ramp.as_secs_f64());
     Duration::from_secs_f64(if at_full_rate < ramp / 2.0 {
@@ -14,7 +15,7 @@ pub(super) fn due(pull: u64, rate: f64, ramp: Duration) -> Duration {
     })
 }
 
-/// A number from 0 up to 1 that looks random.
+/// A pseudo-random number in `0.0..1.0` that depends only on `pull`.
 pub(super) fn chance(pull: u64) -> f64 {
     (mix(pull.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15)) >> 11) as f64 / (1_u64 << 53) as f64
 }
@@ -54,7 +55,9 @@ mod tests {
     fn the_second_image_is_half_as_popular_as_the_first() {
         let popularity = Popularity::new(3, 1.0);
         let mut pulls = [0.0_f64; 3];
-        (0..110_000).for_each(|pull| pulls[popularity.image(pull)] += 1.0);
+        for pull in 0..110_000 {
+            pulls[popularity.image(pull)] += 1.0;
+        }
         assert_eq!(pulls.map(|pulls| (pulls / 2000.0).round()), [30.0, 15.0, 10.0]);
     }
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Longer durations are mistakes, and could overflow a clock.
-const SPAN_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+/// The longest duration that a scenario may contain. A longer one is a mistake, and could overflow time arithmetic.
+const SPAN_MAX: Duration = Duration::from_hours(30 * 24);
 
 /// A number of bytes in a scenario.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde::Deserialize;
 
-/// An object to fetch next.
+/// An OCI descriptor: a manifest or blob that the pull fetches next.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Descriptor {
@@ -20,7 +20,7 @@ struct PlatformField {
     architecture: String,
 }
 
-/// `OS/ARCHITECTURE`.
+/// The platform of an image, written as `OS/ARCHITECTURE`, such as `linux/amd64`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Platform {
     os: String,
@@ -64,9 +64,9 @@ pub enum ManifestError {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Next {
-    /// Another manifest.
+    /// The document is an index. The pull continues with this entry, which was selected for the platform.
     Manifest(Descriptor),
-    /// The configuration and layers.
+    /// The document is an image manifest. The pull continues with its configuration blob and its layers.
     Blobs { config: Descriptor, layers: Vec<Descriptor> },
 }
 
@@ -96,8 +96,8 @@ pub(super) fn next(bytes: &[u8], platform: &Platform) -> Result<Next, ManifestEr
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::image::Image;
-    use crate::index::Index;
+    use roadstead_synthetic::image::Image;
+    use roadstead_synthetic::index::Index;
 
     fn linux() -> Platform {
         "linux/arm64".parse().unwrap()

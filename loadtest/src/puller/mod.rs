@@ -14,7 +14,7 @@ pub use session::{Access, ClientKind, Options, Session};
 pub use session::{accept, reason};
 pub use tally::{Latencies, Quantiles, SharedTally, Tally};
 
-/// The step of a pull.
+/// The step of a pull that a request belongs to. Error messages name it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Kind {
     #[error("signing in")]

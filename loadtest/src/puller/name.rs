@@ -27,7 +27,7 @@ impl ImageName {
         self.base.path().trim_start_matches("/v2/")
     }
 
-    /// The URL that tells whether a server is a registry.
+    /// The URL of the registry's `/v2/` endpoint.
     pub(super) fn root(&self) -> Url {
         let mut url = self.base.clone();
         url.set_path("/v2/");

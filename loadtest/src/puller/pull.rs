@@ -12,15 +12,16 @@ use super::{Kind, PullError};
 
 const MAX_NESTED_INDEXES: u32 = 4;
 
-/// The default of docker, and of containerd under Kubernetes.
+/// How many blobs are downloaded at once. This is the default of docker, and of containerd under Kubernetes.
 const PARALLEL_BLOBS: usize = 3;
 
 impl Session {
-    /// Requests what this kind of client requests of an image. `names` has its name at each address of the server.
+    /// Performs one pull, with the requests that the configured `ClientKind` makes. `names` has the image's name at
+    /// each address of the server.
     ///
     /// # Errors
     ///
-    /// When any part of it is missing, incomplete or wrong.
+    /// When a manifest or blob of the image is missing, incomplete or wrong.
     pub async fn pull(&mut self, names: &[ImageName]) -> Result<(), PullError> {
         match self.options.client {
             ClientKind::Docker | ClientKind::Containerd | ClientKind::Ranges => self.pull_image(names).await,
@@ -48,7 +49,7 @@ impl Session {
         stream::iter(transfers).buffer_unordered(PARALLEL_BLOBS).try_collect().await
     }
 
-    /// The first request for an image also reads its manifest.
+    /// Downloads the next layer of the image, in rotation. The first call for an image also fetches its manifest.
     async fn next_layer(&mut self, names: &[ImageName]) -> Result<(), PullError> {
         if !self.layers.contains_key(&names[0]) {
             let (_, layers) = self.resolve(names).await?;
@@ -60,13 +61,13 @@ impl Session {
         self.blob(names, &layer).await
     }
 
-    /// From the tag to the configuration and the layers.
+    /// Resolves the tag, selects the platform, and returns the descriptors of the configuration and the layers.
     async fn resolve(&self, names: &[ImageName]) -> Result<(Descriptor, Vec<Descriptor>), PullError> {
         let head = self.send(Kind::Resolve, names, |client, name| {
             client.head(name.manifest(name.reference())).header("accept", accept())
         });
         let head = head.await?;
-        // The header is optional. Without it, clients get the manifest by its tag.
+        // `Docker-Content-Digest` is optional. Without it, the manifest is fetched by its tag, as real clients do.
         let digest = head.headers().get("docker-content-digest").and_then(|value| value.to_str().ok());
         let mut manifest = self.manifest(names, digest.unwrap_or(names[0].reference()), None).await?;
         for _ in 0..=MAX_NESTED_INDEXES {

@@ -1,4 +1,4 @@
-//! One client: its connections, its credentials, and the address that it uses.
+//! One simulated registry client: its connections, its credentials, and the server address that it uses.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -21,7 +21,7 @@ use super::manifest::{Descriptor, Platform};
 use super::name::ImageName;
 use super::tally::SharedTally;
 use super::{Kind, PullError};
-use crate::form::Form;
+use roadstead_synthetic::image::Form;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const TIMER_TOLERANCE: Duration = Duration::from_millis(5);
@@ -34,7 +34,7 @@ pub enum ClientKind {
     Docker,
     /// Whole images, over connections that last for one pull.
     Containerd,
-    /// The same, with each large layer in eight ranges at once.
+    /// Whole images, with each large layer in eight ranges at once.
     Ranges,
     /// Only the manifest by tag, over one connection.
     Manifests,
@@ -48,11 +48,12 @@ impl ClientKind {
     }
 }
 
-/// What all clients of a machine share. It is never sent to another driver.
+/// The TLS settings, credentials and platform that all simulated clients of a machine share. They are never sent to
+/// another driver.
 #[derive(Debug)]
 pub struct Access {
     tls: rustls::ClientConfig,
-    /// Basic credentials.
+    /// The `Authorization: Basic` header, if a user name and password are configured.
     login: Option<HeaderValue>,
     pub(super) platform: Platform,
 }
@@ -76,21 +77,25 @@ impl Access {
         }
         let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let mut tls = tls.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
-        // Runners are separate machines, which cannot resume the sessions of each other.
+        // The simulated clients stand for separate machines, which could not resume each other's TLS sessions.
         tls.resumption = rustls::client::Resumption::disabled();
         Ok(Self { tls, login: login.and_then(|(user, password)| basic_header(user, password)), platform })
     }
 
-    /// The same with other credentials.
+    /// A copy of these settings with other credentials.
     pub fn with_login(&self, user: &str, password: &str) -> Self {
         Self { tls: self.tls.clone(), login: basic_header(user, password), platform: self.platform.clone() }
     }
 
-    /// Speaks HTTP/1.1, as docker and containerd do, and uses no proxy.
-    pub fn client(&self, keeps_connections: bool) -> Client {
+    /// Creates an HTTP client that speaks HTTP/1.1, as docker and containerd do, and uses no proxy.
+    pub fn client(&self) -> Client {
+        self.client_with_idle_connections(usize::MAX)
+    }
+
+    fn client_with_idle_connections(&self, max_per_host: usize) -> Client {
         let builder =
             Client::builder().no_proxy().http1_only().connect_timeout(CONNECT_TIMEOUT).user_agent("roadstead-loadtest");
-        let builder = builder.pool_max_idle_per_host(if keeps_connections { usize::MAX } else { 0 });
+        let builder = builder.pool_max_idle_per_host(max_per_host);
         builder.tls_backend_preconfigured(self.tls.clone()).build().expect("reqwest uses this version of rustls")
     }
 }
@@ -107,20 +112,21 @@ pub struct Options {
     pub verify: bool,
     /// The most bytes per second that the client reads.
     pub bandwidth: Option<u64>,
-    /// Added to each request.
+    /// A delay before each request, which simulates network latency.
     pub latency: Duration,
 }
 
-/// A client that keeps no content.
+/// A simulated registry client. It discards the content that it downloads.
 #[derive(Debug)]
 pub struct Session {
     client: Client,
     pub(super) options: Options,
-    /// The address that is tried first. It advances when one fails.
+    /// The index of the server address that is tried first. It advances when that address fails.
     address: AtomicUsize,
-    /// By repository.
+    /// The `Authorization` header to send, by repository.
     authorizations: Mutex<HashMap<String, Option<HeaderValue>>>,
-    /// When the bandwidth has carried all bytes so far.
+    /// Used to simulate a bandwidth limit: the time at which a link of that speed would have delivered all bytes
+    /// received so far.
     link_free_at: Mutex<Instant>,
     /// For [`ClientKind::Layers`], the layers of each image, in the order in which they are requested next.
     pub(super) layers: HashMap<ImageName, Vec<Descriptor>>,
@@ -134,8 +140,9 @@ struct TokenAnswer {
 
 impl Session {
     pub fn new(options: Options, address: usize) -> Self {
+        let idle_connections = if options.client == ClientKind::Docker { 0 } else { usize::MAX };
         Self {
-            client: options.access.client(options.client != ClientKind::Docker),
+            client: options.access.client_with_idle_connections(idle_connections),
             address: AtomicUsize::new(address),
             authorizations: Mutex::default(),
             link_free_at: Mutex::new(Instant::now()),
@@ -144,7 +151,8 @@ impl Session {
         }
     }
 
-    /// Sends a request to the first of the names of an image whose address answers, and signs in if it asks for that.
+    /// Sends a request for an image, and signs in if the server challenges it. `names` has the image's name at each
+    /// address of the server. If an address does not answer, the next one is tried.
     pub(super) async fn send(
         &self,
         kind: Kind,
@@ -205,9 +213,9 @@ impl Session {
             .extend_pairs(service)
             .append_pair("scope", &format!("repository:{}:pull", name.repository()));
         let kind = Kind::Token;
-        // A password never leaves TLS.
+        // If the registry uses TLS, the password is not sent to a token endpoint that does not.
         let login = login.filter(|_| realm.scheme() == "https" || refusal.url().scheme() == "http");
-        // A body that is read to its end leaves the connection open.
+        // Read the body of the 401 to its end, so that the connection can be reused.
         let _ = refusal.bytes().await;
         let response = self.exchange(kind, self.client.get(realm), login).await?;
         let status = response.status();
@@ -236,7 +244,8 @@ impl Session {
         let Some(bandwidth) = self.options.bandwidth else { return };
         let until = {
             let mut free_at = self.link_free_at.lock();
-            // A link cannot make up for the time in which the server sent nothing.
+            // Idle time earns no credit: a real link cannot send faster later because the server sent nothing for a
+            // while.
             let idle = free_at.elapsed().saturating_sub(TIMER_TOLERANCE);
             *free_at += idle + Duration::from_secs_f64(bytes as f64 / bandwidth.max(1) as f64);
             *free_at
@@ -256,7 +265,7 @@ pub fn accept() -> String {
     [Form::Docker.manifest(), Form::Docker.index(), Form::Oci.manifest(), Form::Oci.index(), "*/*"].join(", ")
 }
 
-/// The error with its causes, but without the URL, because failures are counted by reason.
+/// The innermost cause of the error. It has no URL, so that equal failures of different requests are counted together.
 pub fn reason(error: &reqwest::Error) -> String {
     let mut cause: &dyn std::error::Error = error;
     while let Some(source) = cause.source() {

@@ -8,12 +8,13 @@ use hdrhistogram::Histogram;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
-/// Reasons may contain offsets and digests, so their number needs a limit.
+/// The number of distinct failure reasons that are kept. Reasons may contain offsets and digests, so there could be any
+/// number of them.
 const REASONS_MAX: usize = 20;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Tally {
-    /// Of the completed pulls.
+    /// The durations of the completed pulls.
     pub latencies: Latencies,
     /// Failed pulls by reason.
     pub failures: BTreeMap<String, u64>,
@@ -21,10 +22,11 @@ pub struct Tally {
     pub bytes: u64,
     /// Requests that were sent again: after an interruption, or to another address.
     pub retries: u64,
-    /// Answers for which `Cache-Status` (RFC 9211) says `hit`, and all that have the header.
+    /// Responses whose `Cache-Status` header (RFC 9211) says `hit`. `cache_answers` counts all responses with that
+    /// header.
     pub hits: u64,
     pub cache_answers: u64,
-    /// When the last pull ended, since the start of the load.
+    /// When the last pull ended, in seconds since the start of the load.
     pub seconds: f64,
 }
 
@@ -40,7 +42,9 @@ impl Tally {
 
     pub fn add(&mut self, other: &Self) {
         self.latencies.0.add(&other.latencies.0).expect("a histogram grows as needed");
-        other.failures.iter().for_each(|(reason, count)| self.fail(reason.clone(), *count));
+        for (reason, count) in &other.failures {
+            self.fail(reason.clone(), *count);
+        }
         self.bytes += other.bytes;
         self.retries += other.retries;
         self.hits += other.hits;
@@ -49,13 +53,12 @@ impl Tally {
     }
 }
 
-/// The tally of all runners of a load.
+/// The counts that all simulated clients of one load add to.
 #[derive(Clone, Debug, Default)]
 pub struct SharedTally(Arc<Mutex<Tally>>);
 
 impl SharedTally {
     pub fn lock(&self) -> MutexGuard<'_, Tally> {
-        // The counters are valid even if a runner panicked while it held the lock.
         self.0.lock()
     }
 }
@@ -65,11 +68,11 @@ impl SharedTally {
 #[serde(from = "Vec<(u64, u64)>", into = "Vec<(u64, u64)>")]
 pub struct Latencies(Histogram<u64>);
 
-/// In milliseconds. The upper percentiles need 10, 100 and 1,000 values: with fewer, they would only repeat the maximum.
+/// Latencies in milliseconds. `p99` and `p999` are `None` with fewer than 100 and 1,000 values, because they would then
+/// only repeat the maximum.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Quantiles {
     pub p50: f64,
-    pub p90: Option<f64>,
     pub p99: Option<f64>,
     pub p999: Option<f64>,
     pub max: f64,
@@ -77,7 +80,7 @@ pub struct Quantiles {
 
 impl Latencies {
     pub fn record(&mut self, latency: Duration) {
-        // Only a value near the end of `u64` is refused.
+        // The histogram refuses only values near `u64::MAX`, so the error is ignored.
         let _ = self.0.record(latency.as_micros() as u64);
     }
 
@@ -85,7 +88,7 @@ impl Latencies {
         self.0.len()
     }
 
-    /// The sum of all values.
+    /// The sum of all recorded latencies, in seconds.
     pub fn seconds(&self) -> f64 {
         self.0.mean() * self.count() as f64 / 1e6
     }
@@ -93,7 +96,7 @@ impl Latencies {
     pub fn quantiles(&self) -> Quantiles {
         let at = |quantile| self.0.value_at_quantile(quantile) as f64 / 1000.0;
         let upper = |quantile, needed| (self.count() >= needed).then(|| at(quantile));
-        Quantiles { p50: at(0.5), p90: upper(0.9, 10), p99: upper(0.99, 100), p999: upper(0.999, 1000), max: at(1.0) }
+        Quantiles { p50: at(0.5), p99: upper(0.99, 100), p999: upper(0.999, 1000), max: at(1.0) }
     }
 }
 
@@ -126,8 +129,12 @@ mod tests {
     #[test]
     fn quantiles_cover_the_tallies_of_all_drivers() {
         let (mut own, mut sent) = (Tally::default(), Tally::default());
-        (1..=500).for_each(|millis| own.latencies.record(Duration::from_millis(millis)));
-        (501..=1000).for_each(|millis| sent.latencies.record(Duration::from_millis(millis)));
+        for millis in 1..=500 {
+            own.latencies.record(Duration::from_millis(millis));
+        }
+        for millis in 501..=1000 {
+            sent.latencies.record(Duration::from_millis(millis));
+        }
         own.add(&serde_json::from_value(serde_json::to_value(sent).unwrap()).unwrap());
         let Quantiles { p50, p99, max, .. } = own.latencies.quantiles();
         assert_eq!([p50, p99.unwrap(), max].map(f64::floor), [500.0, 990.0, 1000.0]);

@@ -11,17 +11,17 @@ use super::name::ImageName;
 use super::session::{ClientKind, Session, accept, reason};
 use super::{Kind, PullError};
 
-/// How many consecutive attempts without a new byte are made.
+/// A download fails after this many consecutive attempts that deliver no new byte.
 const MAX_ATTEMPTS: u32 = 5;
 
 /// Delay before the second consecutive attempt; later ones wait longer.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The limit of the distribution specification.
+/// The size limit for manifests, from the distribution specification.
 const MANIFEST_BYTES_MAX: u64 = 4 << 20;
 
 const PARALLEL_RANGES: usize = 8;
-/// Each is kept in memory until those before it have arrived.
+/// The size of one range of a parallel download. Each range stays in memory until the ranges before it have arrived.
 const RANGE_BYTES: u64 = 8_000_000;
 
 pub(super) struct Transfer<'a> {
@@ -30,14 +30,14 @@ pub(super) struct Transfer<'a> {
     pub(super) names: &'a [ImageName],
     /// A digest, or the tag of a manifest.
     pub(super) reference: &'a str,
-    /// The size in its manifest.
+    /// The expected size, from the descriptor that refers to the object.
     pub(super) size: Option<u64>,
 }
 
 struct PartialObject {
     offset: u64,
     hash: Option<Context>,
-    /// Empty for a blob.
+    /// The bytes received so far. Empty for a blob, whose content is discarded.
     content: Vec<u8>,
 }
 
@@ -75,7 +75,7 @@ impl Transfer<'_> {
         }
     }
 
-    /// Requests all of a blob in ranges side by side, without a second attempt.
+    /// Downloads a whole blob in parallel ranges. A failed range is not retried.
     async fn in_ranges(&self, size: u64, received: &mut PartialObject) -> Result<(), PullError> {
         let kind = self.kind;
         let read = |first: u64| async move {
@@ -90,14 +90,16 @@ impl Transfer<'_> {
         };
         let mut ranges = stream::iter((0..size).step_by(RANGE_BYTES as usize)).map(read).buffered(PARALLEL_RANGES);
         while let Some(bytes) = ranges.try_next().await? {
-            received.hash.iter_mut().for_each(|hash| hash.update(&bytes));
+            if let Some(hash) = &mut received.hash {
+                hash.update(&bytes);
+            }
             received.offset += bytes.len() as u64;
             self.session.received(bytes.len()).await;
         }
         Ok(())
     }
 
-    /// Requests the missing part.
+    /// Requests the bytes that have not been received yet, and reads the response.
     async fn attempt(&self, received: &mut PartialObject) -> Result<(), PullError> {
         let (kind, offset) = (self.kind, received.offset);
         let request = |client: &Client, name: &ImageName| {
@@ -116,7 +118,9 @@ impl Transfer<'_> {
             let duplicate = usize::try_from(skip).unwrap_or(usize::MAX).min(chunk.len());
             skip -= duplicate as u64;
             let new = &chunk[duplicate..];
-            received.hash.iter_mut().for_each(|hash| hash.update(new));
+            if let Some(hash) = &mut received.hash {
+                hash.update(new);
+            }
             received.offset += new.len() as u64;
             if received.offset > limit {
                 return Err(PullError::WrongSize { kind });
@@ -129,7 +133,8 @@ impl Transfer<'_> {
         Ok(())
     }
 
-    /// How many bytes at the beginning of an answer were received before.
+    /// How many bytes at the start of this response's body must be skipped, because an earlier attempt has already
+    /// delivered them.
     fn already_received(&self, response: &Response, offset: u64) -> Result<u64, PullError> {
         // A server may ignore the range and send everything.
         if response.status() != StatusCode::PARTIAL_CONTENT {
@@ -146,7 +151,9 @@ impl Transfer<'_> {
         }
         if let Some(hash) = hash {
             let mut hex = String::from(":");
-            hash.finish().as_ref().iter().for_each(|byte| write!(hex, "{byte:02x}").expect("a string takes any text"));
+            for byte in hash.finish().as_ref() {
+                write!(hex, "{byte:02x}").expect("a string takes any text");
+            }
             if !self.reference.ends_with(&hex) {
                 return Err(PullError::WrongDigest { kind: self.kind, expected: self.reference.to_owned() });
             }

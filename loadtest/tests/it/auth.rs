@@ -1,7 +1,7 @@
 //! Authentication: Basic, and the token flow with its variants.
 
 use reqwest::{Method, Response};
-use roadstead_loadtest::registry::{Auth, Config, Counters, Credentials, Kind, TokenAuth, TokenField, TokenRefusal};
+use roadstead_synthetic::registry::{Auth, Config, Counters, Credentials, Kind, TokenAuth, TokenField, TokenRefusal};
 use serde_json::Value;
 
 use crate::world::{REPOSITORY, World, header, manifest_path};

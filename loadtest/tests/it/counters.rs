@@ -1,6 +1,6 @@
 //! The counters of the upstream.
 
-use roadstead_loadtest::registry::{Effect, Fault, Kind};
+use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use crate::world::{REPOSITORY, World, blob_path, manifest_path};
 
@@ -41,13 +41,11 @@ async fn every_request_is_counted_by_kind_and_name() {
 async fn the_headers_of_the_last_request_are_recorded() {
     let world = World::start().await;
     let request = world.request(reqwest::Method::GET, &manifest_path("1"));
-    let request = request.header("accept", "a/b").header("accept", "c/d").header("user-agent", "tester");
+    let request = request.header("accept", "a/b").header("accept", "c/d");
     request.send().await.unwrap();
     let counters = world.upstream.counters();
     let seen = counters.last(Kind::ManifestGet).unwrap();
-    assert_eq!(seen.target, manifest_path("1"));
     assert_eq!(seen.accept.as_deref(), Some("a/b, c/d"));
-    assert_eq!(seen.user_agent.as_deref(), Some("tester"));
     assert_eq!(seen.authorization, None);
     assert_eq!(counters.last(Kind::BlobGet), None);
 }

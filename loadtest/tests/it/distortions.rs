@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use reqwest::{Method, Response};
-use roadstead_loadtest::content::digest_of;
-use roadstead_loadtest::registry::{Auth, Config, Effect, Fault, Kind, Redirect, TokenAuth};
+use roadstead_synthetic::content::digest_of;
+use roadstead_synthetic::registry::{Auth, Config, Effect, Fault, Kind, Redirect, TokenAuth};
 
 use crate::world::{REPOSITORY, World, drain, header, manifest_path};
 
@@ -22,9 +22,6 @@ async fn a_single_answer_can_be_slowed_down() {
     let body = world.get_layer().await.bytes().await.unwrap();
     assert!(started.elapsed() >= Duration::from_millis(150), "{:?}", started.elapsed());
     assert_eq!(digest_of(&body), world.layer().digest());
-    let faults = world.upstream.faults();
-    world.get_layer().await.bytes().await.unwrap();
-    assert_eq!((faults[0].1, world.upstream.faults()[0].1), (1, 2));
 }
 
 #[tokio::test]

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use reqwest::Method;
-use roadstead_loadtest::content::digest_of;
-use roadstead_loadtest::registry::{Effect, Fault, Kind};
+use roadstead_synthetic::content::digest_of;
+use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use crate::world::{World, drain, header, manifest_path};
 
@@ -69,7 +69,7 @@ async fn a_truncated_body_has_exactly_the_configured_length() {
 async fn a_large_body_is_truncated_exactly() {
     // The body is larger than the kernel buffers, so the server has to wait for the client before it closes the connection.
     let world = World::start().await;
-    let image = roadstead_loadtest::image::Image::builder(4).layers(&[32 << 20]).build();
+    let image = roadstead_synthetic::image::Image::builder(4).layers(&[32 << 20]).build();
     world.upstream.push("large", "1", &image);
     let after = (31 << 20) + 17;
     world.upstream.set_faults([Fault::new(Effect::Truncate { after })]);

@@ -1,7 +1,6 @@
-//! Stop, resume and shutdown of the upstream.
+//! Stopping, resuming and dropping the upstream.
 
-use roadstead_loadtest::content::digest_of;
-use roadstead_loadtest::registry::{Config, Effect, Fault, Kind, Redirect};
+use roadstead_synthetic::registry::{Config, Effect, Fault, Kind, Redirect};
 
 use crate::world::{World, header, manifest_path};
 
@@ -41,15 +40,6 @@ async fn the_other_origin_stops_too() {
     assert!(world.client.get(&location).send().await.unwrap_err().is_connect());
     world.upstream.resume().await.unwrap();
     assert_eq!(world.client.get(&location).send().await.unwrap().status(), 200);
-}
-
-#[tokio::test]
-async fn a_shutdown_waits_for_answers_in_progress() {
-    let world = World::start().await;
-    world.upstream.set_faults([Fault::new(Effect::Hang { after: 1000 })]);
-    let response = world.get_layer().await;
-    let (bytes, ()) = tokio::join!(response.bytes(), world.upstream.shutdown());
-    assert_eq!(digest_of(&bytes.unwrap()), world.image.layers()[0].digest());
 }
 
 #[tokio::test]

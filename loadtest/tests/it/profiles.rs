@@ -1,7 +1,7 @@
 //! The profiles behave like the registries that they imitate.
 
 use reqwest::{Method, RequestBuilder, Response};
-use roadstead_loadtest::registry::{Auth, Config, Kind, Profile, RateLimit, Recipe};
+use roadstead_synthetic::registry::{Auth, Config, Kind, Profile, RateLimit, Recipe};
 use serde_json::Value;
 
 use crate::world::{REPOSITORY, World, header, manifest_path};
@@ -155,7 +155,8 @@ async fn most_registries_redirect_blobs() {
 
 #[tokio::test]
 async fn docker_hub_counts_pulls_down_to_a_429() {
-    let config = Config { rates: vec![RateLimit { spent: 98, ..RateLimit::default() }], ..Profile::DockerHub.config() };
+    let rate_limit = Some(RateLimit { spent: 98, ..RateLimit::default() });
+    let config = Config { rate_limit, ..Profile::DockerHub.config() };
     let world = World::with(config).await;
     let (_, token) = world.signed_in(REPOSITORY, None).await;
     let path = manifest_path("1");
@@ -184,20 +185,6 @@ async fn docker_hub_counts_pulls_down_to_a_429() {
     assert_eq!(header(&pulled, "ratelimit-remaining"), Some("101;w=21600"));
     // The counters include the refused request.
     assert_eq!(world.upstream.counters().of_key(Kind::ManifestGet, "library/demo:1"), 4);
-}
-
-#[tokio::test]
-async fn docker_hub_refuses_abuse_without_an_error_body() {
-    let config = Config { rates: vec![RateLimit::abuse(3, 60)], ..Profile::DockerHub.config() };
-    let world = World::with(config).await;
-    // The challenge and the token are requests too.
-    let (_, token) = world.signed_in(REPOSITORY, USER).await;
-    let head = world.with_token(Method::HEAD, &manifest_path("1"), &token).send().await.unwrap();
-    assert_eq!((head.status().as_u16(), header(&head, "ratelimit-limit")), (200, None));
-    let refused = world.with_token(Method::GET, &world.layer_path(), &token).send().await.unwrap();
-    assert_eq!((refused.status().as_u16(), header(&refused, "retry-after")), (429, None));
-    assert_eq!(refused.text().await.unwrap(), "Too Many Requests");
-    assert_eq!(world.upstream.counters().of(Kind::BlobGet), 1);
 }
 
 #[tokio::test]
@@ -259,11 +246,9 @@ async fn ghcr_checks_accept_and_refuses_at_its_token_endpoint() {
 async fn the_public_ecr_limits_pulls_per_second_and_has_no_etags() {
     // The window is an hour, so that it does not end during the test.
     let mut config = Profile::EcrPublic.config();
-    assert_eq!(
-        (config.rates[0].window_seconds, config.rates[0].anonymous, config.rates[0].signed_in),
-        (1, Some(1), Some(10))
-    );
-    config.rates[0].window_seconds = 3600;
+    let limit = config.rate_limit.as_mut().unwrap();
+    assert_eq!((limit.window_seconds, limit.anonymous, limit.signed_in), (1, 1, 10));
+    limit.window_seconds = 3600;
     let world = World::with(config).await;
     let (_, token) = world.signed_in(REPOSITORY, None).await;
     let pull = || world.with_token(Method::GET, &manifest_path("1"), &token).send();

@@ -1,9 +1,9 @@
 //! Pulls without faults.
 
 use reqwest::Method;
-use roadstead_loadtest::content::digest_of;
-use roadstead_loadtest::image::{Form, Image, Manifest};
-use roadstead_loadtest::index::Index;
+use roadstead_synthetic::content::digest_of;
+use roadstead_synthetic::image::{Form, Image, Manifest};
+use roadstead_synthetic::index::Index;
 use serde_json::Value;
 
 use crate::world::{REPOSITORY, World, blob_path, header, manifest_path};

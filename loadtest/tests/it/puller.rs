@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use roadstead_loadtest::image::{Form, Image};
-use roadstead_loadtest::index::Index;
 use roadstead_loadtest::puller::{Access, ClientKind, Options, PullError, Session, SharedTally};
-use roadstead_loadtest::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth};
+use roadstead_synthetic::image::{Form, Image};
+use roadstead_synthetic::index::Index;
+use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth};
 
 use crate::world::{REPOSITORY, World};
 

@@ -1,8 +1,8 @@
 //! Redirects of blobs to another origin.
 
 use reqwest::Method;
-use roadstead_loadtest::content::digest_of;
-use roadstead_loadtest::registry::{Config, Kind, Redirect};
+use roadstead_synthetic::content::digest_of;
+use roadstead_synthetic::registry::{Config, Kind, Redirect};
 
 use crate::world::{World, header, manifest_path};
 
@@ -24,7 +24,7 @@ async fn a_blob_is_served_by_the_redirect_origin() {
     assert_eq!(world.get(&manifest_path("1")).await.status(), 200);
     assert_eq!(world.get_layer().await.status(), 307);
     let location = world.location().await;
-    assert!(location.starts_with(&format!("http://{}/", world.upstream.cdn_addr())), "{location}");
+    assert!(location.starts_with(&format!("{}/", world.upstream.cdn_url())), "{location}");
     let response = world.client.get(&location).send().await.unwrap();
     assert_eq!(response.status(), 200);
     assert_eq!(digest_of(&response.bytes().await.unwrap()), world.layer().digest());
@@ -61,11 +61,9 @@ async fn redirect_addresses_expire() {
 
 #[tokio::test]
 async fn head_and_status_are_as_configured() {
-    let world = world(Redirect::default()).await;
-    assert_eq!(world.head(&world.layer_path()).await.status(), 200);
-    world.upstream.set_redirect(Some(Redirect { status: 302, heads: true }));
-    assert_eq!(world.head(&world.layer_path()).await.status(), 302);
-    assert_eq!(world.get_layer().await.status(), 302);
-    world.upstream.set_redirect(None);
-    assert_eq!(world.get_layer().await.status(), 200);
+    let usual = world(Redirect::default()).await;
+    assert_eq!(usual.head(&usual.layer_path()).await.status(), 200);
+    let configured = world(Redirect { status: 302, heads: true }).await;
+    assert_eq!(configured.head(&configured.layer_path()).await.status(), 302);
+    assert_eq!(configured.get_layer().await.status(), 302);
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use roadstead_loadtest::registry::{Bandwidth, Config};
+use roadstead_synthetic::registry::{Bandwidth, Config};
 
 use crate::world::World;
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use reqwest::{Certificate, Client, ClientBuilder, Identity, Method};
-use roadstead_loadtest::content::digest_of;
-use roadstead_loadtest::registry::{
+use roadstead_synthetic::content::digest_of;
+use roadstead_synthetic::registry::{
     Auth, Authority, Config, Effect, Fault, Kind, Protocol, Redirect, Signed, Tls, TokenAuth,
 };
 

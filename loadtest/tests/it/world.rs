@@ -3,8 +3,8 @@
 use std::sync::Once;
 
 use reqwest::{Client, Method, RequestBuilder, Response};
-use roadstead_loadtest::image::{Blob, Image};
-use roadstead_loadtest::registry::{Config, Upstream};
+use roadstead_synthetic::image::{Blob, Image};
+use roadstead_synthetic::registry::{Config, Upstream};
 
 /// The repository of the image.
 pub(crate) const REPOSITORY: &str = "library/demo";

@@ -33,7 +33,6 @@ async fn visit_pages(link: &str) {
         ("registries/2", "docker-hub"),
         ("images", "prometheus"),
         ("adoption", "shop"),
-        ("live", "golang"),
         ("audit", "payments"),
         ("settings/tokens", "payments-lead"),
         ("settings/gitlab", "shop/**"),

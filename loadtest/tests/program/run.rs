@@ -2,7 +2,7 @@
 
 use std::process::{Command, Output};
 
-use roadstead_loadtest::registry::{Auth, Config, Credentials, Effect, Fault, Kind};
+use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind};
 use serde_json::Value;
 
 use crate::world::{REPOSITORY, World};

@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-use roadstead_loadtest::content::digest_of;
-use roadstead_loadtest::image::Image;
+use roadstead_synthetic::content::digest_of;
+use roadstead_synthetic::image::Image;
 use roadstead_testkit::Process;
 
 use crate::world::client;
@@ -46,11 +46,11 @@ async fn it_serves_the_printed_images_and_exits_cleanly() {
 
 #[tokio::test]
 async fn it_serves_a_demo_image_by_default() {
-    let program = Running::start(&["--token-auth", "user:secret", "--redirect", "--latency", "1ms"]);
+    let program = Running::start(&["--profile", "dhi"]);
     assert!(program.printed.iter().any(|line| line.contains("/library/demo:latest  sha256:")));
     let url = program.url().to_owned();
     assert_eq!(client().get(format!("{url}/v2/")).send().await.unwrap().status(), 401);
-    let token = format!("{url}/token?service=synthetic");
+    let token = format!("{url}/token?service=dhi.io");
     assert_eq!(client().get(&token).send().await.unwrap().status(), 401);
     assert_eq!(client().get(&token).basic_auth("user", Some("secret")).send().await.unwrap().status(), 200);
     program.process.stop();
@@ -60,16 +60,14 @@ async fn it_serves_a_demo_image_by_default() {
 async fn it_serves_tls_and_prints_the_ca_certificate() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().display().to_string();
-    let program = Running::start(&["--tls", &path, "--http", "1.1", "--require-client-certificate"]);
+    let program = Running::start(&["--tls", &path]);
     let ca = directory.path().join("ca.pem");
     assert!(program.printed.contains(&format!("CA certificate: {}", ca.display())), "{:?}", program.printed);
-    let read = |name: &str| std::fs::read(directory.path().join(name)).unwrap();
-    let identity = reqwest::Identity::from_pem(&[read("client.pem"), read("client.key")].concat()).unwrap();
     drop(client());
-    let trusted = reqwest::Certificate::from_pem(&read("ca.pem")).unwrap();
-    let client = reqwest::Client::builder().no_proxy().tls_certs_only([trusted]).identity(identity).build().unwrap();
+    let trusted = reqwest::Certificate::from_pem(&std::fs::read(&ca).unwrap()).unwrap();
+    let client = reqwest::Client::builder().no_proxy().tls_certs_only([trusted]).build().unwrap();
     let response = client.get(format!("{}/v2/", program.url())).send().await.unwrap();
-    assert_eq!((response.status().as_u16(), response.version()), (200, reqwest::Version::HTTP_11));
+    assert_eq!(response.status(), 200);
     program.process.stop();
 }
 
@@ -93,12 +91,9 @@ fn bad_usage_has_its_own_exit_code() {
     for args in [
         &["upstream", "--image", "nonsense"][..],
         &["no-such-command"],
-        &["upstream", "--fault", "{}"],
-        &["upstream", "--http", "2"],
-        &["upstream", "--fault", r#"{"effect":{"status":{"status":99}}}"#],
+        &["upstream", "--host-name", "registry.test"],
         &["upstream", "--profile", "no-such-registry"],
         &["run", "--scenario", "/no/such/file"],
-        &["upstream", "--rate", r#"{"window_seconds":0}"#],
     ] {
         let output = Command::new(PROGRAM).args(args).output().unwrap();
         assert_eq!(output.status.code(), Some(64), "{args:?}");

@@ -1,4 +1,5 @@
-//! Administration of the group. Any member accepts the calls, and forwards those that need the leader.
+//! The gRPC service that administers the raft group. Any member accepts the calls, and forwards those that need the
+//! leader.
 
 use std::pin::Pin;
 
@@ -19,7 +20,8 @@ use super::Service;
 use crate::membership::{MembershipError, NewMember};
 use crate::raft::export;
 
-/// Number of times that a call was forwarded. The limit prevents endless forwarding while the leader keeps changing.
+/// The header that counts how often a call was forwarded to another member. `HOPS_MAX` prevents endless forwarding
+/// while the leader keeps changing.
 const HOPS_HEADER: &str = "roadstead-hops";
 const HOPS_MAX: u32 = 4;
 
@@ -51,7 +53,7 @@ fn to_status(error: &MembershipError) -> Status {
     }
 }
 
-/// A change request that can be forwarded to another member.
+/// A request to change the raft membership or the leader, which a follower forwards to the leader.
 trait ForwardedChange: Message + Clone + 'static {
     type Response;
 
@@ -82,7 +84,8 @@ impl Service {
         self.guard.admit(request, CallKind::Administration)
     }
 
-    /// Returns the local result, or forwards the request if only the leader can do it.
+    /// Turns `result`, the outcome of handling the request on this member, into a response. If it is a `NotLeader`
+    /// error with the leader's address, forwards the request to that leader instead.
     async fn or_forward<T: ForwardedChange>(
         &self,
         request: Request<T>,
@@ -116,7 +119,8 @@ impl Service {
     }
 }
 
-/// The error for a snapshot if only this node's own state is available.
+/// The error for a backup request when no raft leader can confirm that the metadata is up to date. Its message suggests
+/// the option `local`, which exports this node's copy anyway.
 fn only_local(reason: impl std::fmt::Display) -> Status {
     let text = format!("{reason}; with `local`, this node exports its own state, which may be out of date");
     Status::unavailable(text)
@@ -160,7 +164,7 @@ impl Admin for Service {
     }
 
     async fn status(&self, request: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
-        // Gateways show the status in the management API. It changes nothing.
+        // Gateways may call this too: they show the status in the management API, and the call changes nothing.
         self.guard.admit(&request, CallKind::Status)?;
         let status =
             if request.get_ref().local { self.node.own_status().await } else { self.node.group_status().await };
@@ -172,13 +176,14 @@ impl Admin for Service {
     async fn snapshot(&self, request: Request<pb::SnapshotRequest>) -> Result<Response<SnapshotPieces>, Status> {
         self.guard.admit(&request, CallKind::Snapshot)?;
         if !request.get_ref().local {
-            match self.node.meta().configuration(Consistency::Linearizable).await {
+            match self.meta.configuration(Consistency::Linearizable).await {
                 Ok(_) => {}
                 Err(MetaError::NotLeader { leader: Some(leader) }) => {
                     let (channel, request) = self.prepare_forward(&leader, request)?;
                     return match AdminClient::new(channel).snapshot(request).await {
                         Ok(pieces) => Ok(Response::new(Box::pin(pieces.into_inner()))),
-                        // If no other leader is elected, raft keeps naming the unreachable one.
+                        // The request never reached the leader. Raft keeps naming an unreachable leader until a new one
+                        // is elected, so the error suggests a local export.
                         Err(status) if !was_sent(&status) => {
                             Err(only_local(format_args!("the leader at {leader} cannot be reached")))
                         }
@@ -188,12 +193,13 @@ impl Admin for Service {
                 Err(error) => return Err(only_local(error)),
             }
         }
-        let view = self.node.meta().state.read().map_err(|error| Status::unavailable(error.to_string()))?;
+        let view = self.meta.state.read().map_err(|error| Status::unavailable(error.to_string()))?;
         let pieces = export::pieces(view).map(|piece| match piece {
             Ok(data) => Ok(pb::SnapshotPiece { data }),
             Err(error) => Err(Status::data_loss(format!("failed to read the metadata: {error}"))),
         });
-        // Without the error, a snapshot that is cut off would look complete.
+        // If the server stops during the export, the stream ends with an error. Otherwise a truncated snapshot would
+        // look complete to the client.
         let closing = self.closing.clone();
         let is_cut = async move { closing.is_cancelled().then(|| Err(Status::unavailable("the node stops"))) };
         let end = futures::stream::once(is_cut).filter_map(std::future::ready);

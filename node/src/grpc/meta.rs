@@ -1,44 +1,27 @@
 //! The gRPC service `Meta`: reads, proposals and watches for gateways.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _, stream};
 use roadstead_proto::epoch::Revision;
-use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Proposal;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore as _};
 use roadstead_proto::pb::meta::v1 as pb;
-use roadstead_proto::pb::meta::v1::meta_server::{Meta, MetaServer};
+use roadstead_proto::pb::meta::v1::meta_server::Meta;
 use roadstead_proto::wire::{DecodeError, ReadRequest, Record};
+use roadstead_rpc::CallKind;
 use roadstead_rpc::revision::{behind, behind_because, put_revision, revision_of};
 use roadstead_rpc::spans::{served, trace_of};
 use roadstead_rpc::status::to_status;
-use roadstead_rpc::{CallKind, Guard};
-use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use crate::Node;
-use crate::local_metadata::LocalMeta;
+use super::Service;
 
-/// How long a member that is behind the client's last seen revision tries to catch up before it refers the client to
-/// another member. A member that follows a leader needs one round trip and one write to its disk.
+/// How long a read waits for this member to apply the log index that the client has already seen. After that, the
+/// client is referred to another member. A healthy follower needs only one round trip and one disk write to catch up.
 const READ_CATCH_UP: Duration = Duration::from_millis(200);
-
-/// The metadata service over a member. Watches end with `stop`.
-pub(super) fn service(node: Arc<Node>, guard: Guard, stop: CancellationToken) -> MetaServer<impl Meta> {
-    let meta = node.meta();
-    MetaServer::new(MetaService { node, meta, guard, stop }).max_decoding_message_size(limits::RPC_MESSAGE_MAX)
-}
-
-struct MetaService {
-    node: Arc<Node>,
-    meta: Arc<LocalMeta>,
-    guard: Guard,
-    stop: CancellationToken,
-}
 
 pub(super) fn malformed(error: DecodeError) -> Status {
     Status::invalid_argument(error.to_string())
@@ -51,8 +34,8 @@ fn with_revision<T>(revision: Revision, message: T) -> Response<T> {
 }
 
 #[tonic::async_trait]
-impl Meta for MetaService {
-    /// The response carries the revision that it shows.
+impl Meta for Service {
+    /// The response metadata has the revision (raft log index) of the state that was read.
     async fn read(&self, request: Request<pb::ReadRequest>) -> Result<Response<pb::QueryResponse>, Status> {
         self.guard.admit(&request, CallKind::Metadata)?;
         served(trace_of(request.metadata()), "roadstead.meta.v1.Meta/Read", async {
@@ -78,7 +61,8 @@ impl Meta for MetaService {
                 Err(MetaError::Refused(refusal)) => Err(refusal),
                 Err(error) => return Err(to_status(&error)),
             };
-            // At least the revision of the proposal, because it is applied here.
+            // The response tells the client a log index from which its write is visible. This member has applied the
+            // write by now, so its own applied index is high enough.
             Ok(with_revision(self.meta.applied(), outcome.to_message()))
         })
         .await
@@ -86,14 +70,15 @@ impl Meta for MetaService {
 
     type WatchStream = Pin<Box<dyn Stream<Item = Result<pb::WatchEvent, Status>> + Send>>;
 
-    /// A slow watcher delays nothing: its events stay in the hub's window, and a watcher that falls behind the window
-    /// gets [`MetaError::Compacted`].
+    /// Streams metadata changes to a gateway. A slow gateway does not delay writes, because its events are read from a
+    /// shared buffer of recent changes. If it falls behind that buffer, it gets [`MetaError::Compacted`].
     async fn watch(&self, request: Request<pb::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         self.guard.admit(&request, CallKind::Metadata)?;
-        // A watch begins with this member's current revision. A member that receives no changes must not send it: the watcher would
-        // conclude that nothing has changed since, and would reconnect here after a timeout.
+        // A member that receives no new commits refuses to stream changes. Otherwise the gateway would conclude from
+        // the stream that nothing has changed, and would trust stale data.
         if !self.node.membership().leadership.is_current() {
-            // As `Unavailable`, the gateway would take this member for unreachable, and stop reading from it.
+            // The status is not `Unavailable`, because a gateway would then take this member for unreachable and stop
+            // reading from it.
             return Err(behind_because(
                 "this node receives no changes: it has no contact with a quorum, or its disk is full",
             ));
@@ -108,7 +93,7 @@ impl Meta for MetaService {
         });
         let stopped = MetaError::Unavailable("this node is shutting down".to_owned());
         let end = stream::once(async move { Err(to_status(&stopped)) });
-        let events = events.take_until(self.stop.clone().cancelled_owned()).chain(end);
+        let events = events.take_until(self.closing.clone().cancelled_owned()).chain(end);
         Ok(Response::new(Box::pin(events)))
     }
 }

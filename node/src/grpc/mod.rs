@@ -1,4 +1,4 @@
-//! The services of a node, over a network.
+//! The gRPC server of a metadata node.
 //!
 //! This file decides how long calls in progress may take when the server stops. How a certificate proves a role is decided in
 //! `roadstead_rpc`.
@@ -10,11 +10,12 @@ mod raft;
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::Stream;
 use futures::future::BoxFuture;
 use roadstead_proto::limits;
+use roadstead_proto::pb::meta::v1::leases_server::LeasesServer;
+use roadstead_proto::pb::meta::v1::meta_server::MetaServer;
 use roadstead_rpc::pb::admin::v1::admin_server::AdminServer;
 use roadstead_rpc::pb::raft::v1::raft_server::RaftServer;
 use roadstead_rpc::{Connection, Guard, Identity, listen};
@@ -24,22 +25,21 @@ use tonic::service::Routes;
 use tonic::transport::server::TcpIncoming;
 
 use crate::Node;
-
-/// How long calls in progress may take to finish when the server stops. Streams end at once.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
+use crate::local_metadata::LocalMeta;
 
 /// State shared by all services.
 #[derive(Clone)]
 struct Service {
     node: Arc<Node>,
+    meta: Arc<LocalMeta>,
     guard: Guard,
     /// Cancelled when the server closes. Ends streams that otherwise never end.
     closing: CancellationToken,
 }
 
-/// Serves the member `node` on `listener`, by mutual TLS with `identity`, until `stop` is cancelled. Then it transfers
-/// the leadership while the other members are still reachable, ends the streams, waits for calls in progress, and
-/// returns. The member itself keeps running; [`Node::shutdown`] is the next step.
+/// Serves the gRPC services of `node` on `listener`, with mutual TLS if `identity` is set. When `stop` is cancelled, it
+/// transfers the raft leadership, ends the streams, waits for calls in progress, and returns. The node itself keeps
+/// running until the caller calls [`Node::shutdown`].
 ///
 /// # Errors
 /// Returns an error if the listener fails.
@@ -65,9 +65,9 @@ pub async fn serve_through<IO: Connection>(
     let closing = CancellationToken::new();
     let close_connections = CancellationToken::new();
     let guard = Guard::of(identity.as_ref());
-    let meta = meta::service(Arc::clone(&node), guard, closing.clone());
-    let lease = lease::service(node.meta(), guard, closing.clone());
-    let service = Service { node: Arc::clone(&node), guard, closing: closing.clone() };
+    let service = Service { node: Arc::clone(&node), meta: node.meta(), guard, closing: closing.clone() };
+    let meta = MetaServer::new(service.clone()).max_decoding_message_size(limits::RPC_MESSAGE_MAX);
+    let lease = LeasesServer::new(service.clone()).max_decoding_message_size(limits::RPC_MESSAGE_MAX);
     let raft = RaftServer::new(service.clone()).max_decoding_message_size(limits::RPC_MESSAGE_MAX);
     let admin = AdminServer::new(service);
     let routes = Routes::new(meta).add_service(lease).add_service(raft).add_service(admin);
@@ -76,9 +76,10 @@ pub async fn serve_through<IO: Connection>(
         stop.cancelled().await;
         node.membership().hand_over().await;
         closing.cancel();
-        // A separate task, because it must continue after this future has ended.
+        // Closes the remaining connections after the drain timeout. The timer needs its own task, because the enclosing
+        // future has to complete now to start the graceful shutdown.
         tokio::spawn(async move {
-            tokio::time::sleep(CLOSE_TIMEOUT).await;
+            tokio::time::sleep(limits::RPC_DRAIN_TIMEOUT).await;
             close_connections.cancel();
         });
     };

@@ -32,7 +32,7 @@ impl Service {
     }
 
     fn time(&self) -> u64 {
-        self.node.meta().clock.now().0
+        self.meta.clock.now().0
     }
 }
 
@@ -54,13 +54,14 @@ fn stopped(error: impl std::fmt::Display) -> Status {
 impl Raft for Service {
     async fn append(&self, request: Request<pb::AppendRequest>) -> Result<Response<pb::AppendResponse>, Status> {
         let (envelope, message) = self.admit(request, |message| message.envelope.take())?;
-        // Raft may wait for the disk and process no messages. Then entries, which the leader sends again and again, would
-        // take more and more memory.
-        if !message.entries.is_empty() && self.node.meta().disk.is_full() {
+        // A member with a full disk rejects new log entries. Raft may be blocked on the disk, and the leader keeps
+        // resending the entries, so they would pile up in memory.
+        if !message.entries.is_empty() && self.meta.disk.is_full() {
             return Err(Status::unavailable("the disk of this node is full"));
         }
         let rpc = wire::append_request_from(message).map_err(|error| {
-            // If this member skipped the entry, its rows would diverge from those of the other members.
+            // This member stops if it cannot decode a log entry. If it skipped the entry, its state would diverge from
+            // that of the other members.
             self.node.membership().stop_reason.set(format!(
                 "cannot decode a log entry from node {} ({error}): it runs a newer version; upgrade this node",
                 envelope.from
@@ -106,7 +107,7 @@ impl Raft for Service {
             pieces.message().await?.ok_or_else(|| Status::invalid_argument("the snapshot stream is empty"))?;
         self.node.membership().name.check(first.envelope.take()).map_err(misdirected)?;
         self.node.membership().leadership.record_contact();
-        let vote = wire::snapshot_vote(first.vote.take()).map_err(decode_error)?;
+        let vote = wire::vote(first.vote.take()).map_err(decode_error)?;
         let write_error = |error: io::Error| Status::internal(format!("failed to store the snapshot: {error}"));
         let mut incoming = self.node.snapshots.receive().map_err(write_error)?;
         let mut data = first.data;

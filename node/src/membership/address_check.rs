@@ -10,11 +10,8 @@ use super::error::MembershipError;
 use crate::raft::network::raft_client;
 use crate::raft_group::name::{GroupName, Misdirected};
 
-/// Time limit for a call to another node that needs no quorum.
-pub(crate) const PEER_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Checks that `node` is reached at `address`: the process there has to respond within `time_limit`, as this node
-/// of this group.
+/// Checks that the raft member `node` is reachable at `address`. The process there has to respond within `time_limit`,
+/// and must have that node id and the same group name.
 pub(crate) async fn verify_address(
     dialer: &Dialer,
     name: &GroupName,
@@ -24,7 +21,8 @@ pub(crate) async fn verify_address(
 ) -> Result<(), MembershipError> {
     let not_found = |reason| MembershipError::NotFound { node, address: address.to_owned(), reason };
     let channel = dialer.channel(address, ProcessRole::Node).map_err(|error| not_found(error.to_string()))?;
-    // The request names no address: two members that have both moved would otherwise verify each other without end.
+    // The request announces no address of the sender, because the receiver would verify that with a call of its own.
+    // Two members that have both moved would then call each other without end.
     let request = pb::GreetRequest { envelope: Some(name.envelope(node)), address: String::new() };
     match timeout(time_limit, async { raft_client(channel).greet(request).await }).await {
         Ok(Ok(_)) => Ok(()),
@@ -36,7 +34,7 @@ pub(crate) async fn verify_address(
     }
 }
 
-/// The error message of a remote node.
+/// The text to show for a failed gRPC call to another node.
 pub(crate) fn remote_error(status: &tonic::Status) -> String {
     match status.code() {
         tonic::Code::FailedPrecondition | tonic::Code::PermissionDenied => status.message().to_owned(),

@@ -1,23 +1,23 @@
-//! Why a change of the group fails, and why a node refuses to join one.
+//! Errors of raft membership changes, and the reasons why a node refuses to join a raft group.
 
 use openraft::errors::ForwardToLeader;
 
 use crate::raft::Types;
 use crate::raft_group::name::AdoptError;
 
-/// Why the group was not changed.
+/// Why a change of the raft membership or of the leader failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
     /// The node is already in a group.
     #[error("this node is already a member of cluster {cluster}")]
     InGroup {
-        /// Name of that group.
+        /// The name of the raft group that the node is already in.
         cluster: String,
     },
-    /// The node has adopted the name of a group and waits to be added to it.
+    /// The node has accepted an invitation from a raft group, and waits for that group's leader to add it.
     #[error("this node waits to be added to cluster {cluster}")]
     Joining {
-        /// Name of that group.
+        /// The name of the raft group that has invited the node.
         cluster: String,
     },
     #[error("this node is in no cluster yet: initialise it, or add it to one")]
@@ -28,13 +28,13 @@ pub enum MembershipError {
         /// The leader's address, if known.
         leader: Option<String>,
     },
-    /// No member has this number.
+    /// No raft member has this node id.
     #[error("the cluster has no node {node}")]
     NoMember {
         /// The requested node number.
         node: u64,
     },
-    /// Another member has this number.
+    /// The node id of a new member is already used by another member.
     #[error("node {node} is already a member, at {address}: remove it first, or give the new node another number")]
     NumberTaken {
         /// The requested node number.
@@ -45,17 +45,17 @@ pub enum MembershipError {
     /// Another member has this address.
     #[error("node {node} already has the address {address}")]
     AddressTaken {
-        /// Number of the existing member.
+        /// The id of the member that already has the address.
         node: u64,
         address: String,
     },
-    /// No process responds at the address that a member announced, or another node does.
+    /// A raft member is not reachable at the given address: nothing responds there, or a different node does.
     #[error("node {node} was not found at {address}: {reason}")]
     NotFound {
-        /// Number of the member.
+        /// The id of the member that was expected at the address.
         node: u64,
         address: String,
-        /// Why the check failed.
+        /// Why the member could not be reached at the address.
         reason: String,
     },
     /// A member lost its data directory.
@@ -64,7 +64,7 @@ pub enum MembershipError {
          then add it again"
     )]
     DataLost {
-        /// Number of the member.
+        /// The id of the member that lost its data directory.
         node: u64,
     },
     /// The new node does not respond, or refuses to join.
@@ -77,13 +77,13 @@ pub enum MembershipError {
     /// The new node has not caught up in time. It stays a learner.
     #[error("node {node} was added as a learner and has not caught up yet: add it again later to promote it")]
     LearnerBehind {
-        /// Number of the new node.
+        /// The id of the new node that is still catching up.
         node: u64,
     },
-    /// The voter lacks too much of the log to lead.
+    /// The voter that was chosen as the next leader is too far behind the raft log.
     #[error("node {node} has not caught up with the leader yet: try again later, or choose another node")]
     VoterBehind {
-        /// Number of the voter.
+        /// The id of the voter that is behind.
         node: u64,
     },
     /// The change would leave the group without a voter.
@@ -95,7 +95,7 @@ pub enum MembershipError {
     /// Another membership change is in progress.
     #[error("another membership change is in progress: try again later")]
     Busy,
-    /// No other voter was elected.
+    /// The leadership transfer failed, because no other voter became the leader in time.
     #[error("no other voter became the leader in time")]
     NoSuccessor,
     /// There is no quorum, or the node stopped. The change may have been made.

@@ -1,4 +1,5 @@
-//! Whether this member leads, who leads otherwise, and whether its state is current.
+//! Tracks whether this member is the raft leader, which member leads otherwise, and whether this member still receives
+//! new commits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,9 +26,10 @@ pub(crate) struct Leadership {
     timing: Timing,
     group: Group,
     disk: Arc<Disk>,
-    /// Whether another voter was asked to lead because the disk is full.
+    /// Whether this leader has asked another voter to take over because its disk is full.
     is_yielding: AtomicBool,
-    /// When this member last received a message from a leader. Raft itself keeps naming the last known one.
+    /// When this member last received a message from a leader. Raft's metrics do not show that: they keep naming the
+    /// last known leader.
     leader_contact_at: Mutex<Option<Instant>>,
 }
 
@@ -65,7 +67,7 @@ impl Leadership {
             let leads = metrics.state == openraft::ServerState::Leader;
             metrics.current_leader.is_some_and(|leader| leader != self.id || leads)
         };
-        // After the timeout the caller gets the error that no leader is known.
+        // A timeout is ignored here. The caller checks the leadership next, and then reports that no leader is known.
         let _ = self.group.wait(Some(self.timing.quorum_timeout)).metrics(knows_leader, "a leader").await;
     }
 
@@ -85,8 +87,8 @@ impl Leadership {
         *self.leader_contact_at.lock() = Some(Instant::now());
     }
 
-    /// Whether this member receives new commits. A partitioned member, or one with a full disk, still serves reads, but
-    /// must not let watchers conclude that nothing has changed since.
+    /// Whether this member receives new commits. A partitioned member, or one with a full disk, does not. It still
+    /// serves reads, but must not tell the gateways that watch it that nothing has changed.
     pub(crate) fn is_current(&self) -> bool {
         let recent = limits::WATCH_SILENCE_MAX / 2;
         if self.group.voter_ids().eq([self.id]) {
@@ -104,7 +106,8 @@ impl Leadership {
         }
     }
 
-    /// Sends a heartbeat if this member leads others. One step of a periodic job.
+    /// If this member is the raft leader, sends a heartbeat to the other members, and gives up the leadership if its
+    /// disk is full. A background job calls this periodically.
     pub(crate) async fn lead(&self) {
         if self.leading().is_ok_and(|metrics| metrics.membership_config.nodes().count() > 1) {
             // Fails only if raft has stopped.
@@ -115,9 +118,12 @@ impl Leadership {
 
     /// Asks another voter to lead if the disk of this leader is full.
     async fn yield_if_disk_is_full(&self) {
-        let Ok(metrics) = self.leading() else { return self.is_yielding.store(false, Ordering::Relaxed) };
-        // After a request raft takes no writes until another member leads, so the request is repeated even if there is
-        // space again.
+        let Ok(metrics) = self.leading() else {
+            self.is_yielding.store(false, Ordering::Relaxed);
+            return;
+        };
+        // Once a leadership transfer has been requested, raft accepts no writes until another member leads. So the
+        // transfer is requested again until it succeeds, even if the disk has space by now.
         let yields = self.disk.is_full() || self.is_yielding.load(Ordering::Relaxed);
         if !yields || !self.has_quorum(&metrics) {
             return;
@@ -131,13 +137,13 @@ impl Leadership {
         drop(self.group.trigger().transfer_leader(successor).await);
     }
 
-    /// Whether a quorum responded recently to this member, which leads according to `metrics`.
+    /// Whether a quorum has responded to this leader recently, within twice the maximum election timeout.
     pub(super) fn has_quorum(&self, metrics: &RaftMetrics<Types>) -> bool {
         metrics.last_quorum_acked.is_some_and(|at| at.elapsed() <= 2 * self.timing.election_max)
     }
 
-    /// Whether raft's metrics name this member as the leader although another one leads by now. Raft updates them when it
-    /// has saved its vote for the new leader, for which a full disk has no space.
+    /// Whether raft's metrics still name this member as the leader although another one leads by now. Raft updates the
+    /// metrics only after it has saved its vote for the new leader, which it cannot do on a full disk.
     pub(crate) fn is_superseded(&self, metrics: &RaftMetrics<Types>) -> bool {
         self.disk.is_full() && self.is_yielding.load(Ordering::Relaxed) && !self.has_quorum(metrics)
     }
@@ -149,7 +155,8 @@ impl Leadership {
     }
 }
 
-/// The other voter with the longest log, among those that responded within `recent`.
+/// Chooses the voter to transfer the leadership to. It prefers voters that have responded within `recent`, and among
+/// them the one with the longest log.
 pub(super) fn most_up_to_date(
     metrics: &RaftMetrics<Types>,
     own_id: u64,

@@ -38,8 +38,8 @@ use roadstead_rpc::pb::raft::v1 as pb;
 use roadstead_rpc::{Dialer, ProcessRole};
 use tokio::time::{Instant, timeout, timeout_at};
 
+pub(crate) use self::address_check::remote_error;
 use self::address_check::verify_address;
-pub(crate) use self::address_check::{PEER_TIMEOUT, remote_error};
 pub(crate) use self::error::JoinError;
 pub use self::error::MembershipError;
 use self::error::{no_quorum, not_leader, unavailable};
@@ -53,18 +53,18 @@ use crate::raft_group::name::{AdoptError, GroupName, new_name};
 use crate::stop_reason::StopReason;
 
 /// Time limit for a new member to catch up. A snapshot of ten million entries over a slow link takes minutes.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// A member counts as caught up when it lacks at most this many entries.
+/// A raft member counts as caught up when it is at most this many log entries behind the leader.
 const CAUGHT_UP_LAG: u64 = 1000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewMember {
-    /// Its number, which no member may have.
+    /// The node number of the new member. No existing member may have it.
     pub node: u64,
-    /// The address where it is reached, `host:port`.
+    /// The address at which the new member is reached, as `host:port`.
     pub address: String,
-    /// Whether it becomes a voter. Otherwise it stays a learner, which only replicates.
+    /// Whether the new member becomes a voter. Otherwise it stays a learner, which only replicates the log.
     pub voter: bool,
 }
 
@@ -80,7 +80,7 @@ pub struct MembershipChanges {
 }
 
 impl MembershipChanges {
-    /// Founds a group with this waiting node as its only member. Returns the group's name.
+    /// Creates a new raft group with this node as its only member. Returns the generated name of the group.
     ///
     /// # Errors
     /// Returns an error if the node is already in a group, or waits to be added to one.
@@ -96,7 +96,8 @@ impl MembershipChanges {
         self.found().await
     }
 
-    /// Founds the group and names it. Skips a step that was done before, because a crash may have separated the two.
+    /// Initialises raft with this node as the only member, and then generates a name for the new group. If raft is
+    /// already initialised, only the name is generated, because a crash may have happened between the two steps.
     pub(crate) async fn found(&self) -> Result<String, MembershipError> {
         if !self.group.is_initialized().await.map_err(unavailable)? {
             let member = (self.id, BasicNode::new(&self.address));
@@ -111,12 +112,12 @@ impl MembershipChanges {
         Ok(name)
     }
 
-    /// Adopts the name of a group that is about to add this node at `address`.
+    /// Accepts the invitation of the raft group `cluster`, whose leader is about to add this node at `address`.
     ///
-    /// Only a node with an empty log is added: a removed member must not return with its old directory, which may also
-    /// be a copy. Votes that it has lost do no harm, even under the same number: a majority without it has agreed on
-    /// its removal, and a member that does not know of the removal gets neither a vote nor an acknowledgement from that
-    /// majority.
+    /// A node that already has a log of this group is refused, because a removed member must not return with its old
+    /// data directory. A removed member may return with an empty directory, even under the same id. The votes that it
+    /// has forgotten do no harm: a majority without it has committed its removal, and that majority supports no
+    /// candidate or leader that lacks the removal.
     pub(crate) async fn accept(&self, cluster: String, address: &str, joins_after: u64) -> Result<(), JoinError> {
         if !address.is_empty() && address != self.address {
             return Err(JoinError::OtherAddress { configured: self.address.clone(), requested: address.to_owned() });
@@ -128,14 +129,15 @@ impl MembershipChanges {
         Ok(self.join(cluster, joins_after).await?)
     }
 
-    /// Adopts the name of a group.
+    /// Stores `cluster` as the name of the raft group that this node belongs to.
     pub(crate) async fn join(&self, cluster: String, joins_after: u64) -> Result<(), AdoptError> {
         let name = Arc::clone(&self.name);
         blocking(move || Ok(name.adopt(&cluster, joins_after))).await?
     }
 
-    /// Whether this member may stand for election. A new member replays the log from its beginning. If it has the number of a removed
-    /// one, it finds itself as a voter there, possibly as the only one: it would elect itself, and commit a log of its own.
+    /// Whether this member may stand for election. It may only once its log has reached the point at which it was
+    /// added. A new member replays the log from the beginning. If it reuses the id of a removed member, old entries
+    /// list it as a voter, possibly the only one. Without this check it would elect itself and commit a log of its own.
     pub(crate) fn may_elect(&self) -> bool {
         let membership =
             self.group.server_metrics().borrow_watched().membership_config.log_id().map_or(0, |id| id.index);
@@ -164,8 +166,8 @@ impl MembershipChanges {
             Some(existing) if existing.addr != new.address => {
                 return Err(MembershipError::NumberTaken { node: new.node, address: existing.addr.clone() });
             }
-            // An existing member does not join again. If it has lost its directory it waits like a new node, but must
-            // not take part without the votes that it gave.
+            // An existing member is only checked, and not invited again. If it has lost its data directory it looks
+            // like a new node, but it must not rejoin: it has forgotten its votes, and could vote twice in one term.
             Some(existing) if new.node != self.id => {
                 self.verify_address(new.node, &existing.addr, self.timing.change_timeout).await?
             }
@@ -187,10 +189,12 @@ impl MembershipChanges {
         Ok(())
     }
 
-    /// Checks that the group has no such member, and that no pending change could still add it. A deposed leader that
-    /// does not know it could otherwise give the group's name to a node that is a voter by now and has lost its
-    /// directory: that node would vote a second time. A deposed leader also cannot add a member, and must not claim a
-    /// free node. Returns the log index of the membership.
+    /// Confirms with a quorum that `node` is not a member, and that no pending change could still add it. Returns the
+    /// log index of the committed membership.
+    ///
+    /// Without this check, a leader that was deposed and does not know it yet could invite a node that has become a
+    /// voter and has lost its directory. That node could then vote twice in one term. A deposed leader must not invite
+    /// an empty node either, because it cannot add that node afterwards.
     async fn confirm_absence(&self, node: u64) -> Result<u64, MembershipError> {
         self.leadership.confirm().await?;
         self.wait_committed(0).await?;
@@ -201,8 +205,9 @@ impl MembershipChanges {
         Ok(metrics.committed_membership_config.log_id().map_or(0, |id| id.index))
     }
 
-    /// Waits until raft's metrics show no pending change, and a membership of at least this log index. Raft updates the
-    /// metrics only after it has reported a change as done, and all checks read them.
+    /// Waits until raft's metrics show a committed membership with a log index of at least `index`, and no pending
+    /// change. This is needed because the membership checks read the metrics, which raft updates only after it has
+    /// reported a change as done.
     async fn wait_committed(&self, index: u64) -> Result<(), MembershipError> {
         let is_committed = |metrics: &RaftMetrics<Types>| {
             let committed = metrics.committed_membership_config.log_id();
@@ -212,7 +217,8 @@ impl MembershipChanges {
         wait.metrics(is_committed, "a committed membership").await.map(drop).map_err(|_| MembershipError::Busy)
     }
 
-    /// Gives a new node the name of the group. The node refuses if its number or address differs, or if it has a log.
+    /// Invites a new node by sending it the name of the raft group. The node refuses if it has another id or address
+    /// than `new` states, or if it already has a raft log.
     async fn call_join(&self, new: &NewMember, joins_after: u64) -> Result<(), MembershipError> {
         let join_failed = |reason: String| MembershipError::JoinFailed { address: new.address.clone(), reason };
         let channel =
@@ -227,7 +233,7 @@ impl MembershipChanges {
         }
     }
 
-    /// Returns once the member has almost all entries of this leader.
+    /// Waits until `node` is at most `CAUGHT_UP_LAG` entries behind the log of this leader.
     async fn wait_caught_up(&self, node: u64) -> Result<(), MembershipError> {
         if node == self.id {
             return Ok(());
@@ -294,7 +300,8 @@ impl MembershipChanges {
         self.leadership.wait_for_leader().await;
         let metrics = self.leadership.leading()?;
         if to == Some(self.id) {
-            // This member may be partitioned, and the others may have elected another leader.
+            // The transfer is to this member itself, which believes that it already leads. A quorum has to confirm
+            // that, because this member may be partitioned while the others have elected another leader.
             self.leadership.confirm().await?;
             return Ok(self.id);
         }
@@ -307,8 +314,8 @@ impl MembershipChanges {
                 if !voters.contains(&to) {
                     return Err(MembershipError::Invalid("a learner cannot lead: add it as a voter first"));
                 }
-                // After the transfer request the leader takes no writes until another one is elected, so the successor
-                // has to be able to lead.
+                // Checks that the chosen successor is reachable and has caught up. Once the transfer is requested, the
+                // group accepts no writes until a new leader is elected.
                 self.verify_address(to, &node.addr, self.timing.quorum_timeout).await?;
                 timeout_at(deadline, self.wait_caught_up(to))
                     .await
@@ -326,7 +333,8 @@ impl MembershipChanges {
             |metrics: &RaftMetrics<Types>| metrics.current_leader.is_some_and(|leader| leader != self.id);
         let transferred = async {
             loop {
-                // Raft sends the request once, and the successor ignores it until it has synced its log.
+                // The leadership transfer is requested in a loop. Raft sends each request only once, and the successor
+                // ignores it if it has not synced its log yet.
                 self.group.trigger().transfer_leader(successor).await.map_err(unavailable)?;
                 let wait = self.group.wait(Some(self.timing.heartbeat));
                 if let Ok(metrics) = wait.metrics(has_successor, "another leader").await {
@@ -341,8 +349,8 @@ impl MembershipChanges {
         }
     }
 
-    /// Transfers the leadership before this member stops, if it leads and another voter can take over. The time is
-    /// limited.
+    /// Transfers the raft leadership before this member stops, if it leads and another voter can take over. Gives up
+    /// after `quorum_timeout`.
     pub async fn hand_over(&self) {
         let Ok(metrics) = self.leadership.leading() else { return };
         let is_alone = self.group.voter_ids().eq([self.id]);
@@ -376,7 +384,8 @@ impl MembershipChanges {
                 match self.group.change_membership(change.clone(), false).await {
                     Ok(changed) => return self.wait_committed(changed.log_id.index).await,
                     Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => match forward.reason {
-                        // This member leads, and its term has just begun. Nothing of this step was appended.
+                        // This member leads, but its term has just begun and no quorum has confirmed it yet. Nothing
+                        // was appended, so the change is tried again.
                         ForwardReason::LeaseExpired => self.leadership.confirm().await?,
                         _ => return Err(not_leader(forward)),
                     },
@@ -387,7 +396,7 @@ impl MembershipChanges {
                 }
             }
         };
-        // A change that has begun continues after this call timed out.
+        // The timeout only ends the wait. A membership change that raft has already begun may still complete.
         timeout(self.timing.change_timeout, changed).await.unwrap_or_else(|_| Err(no_quorum()))
     }
 }

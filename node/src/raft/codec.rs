@@ -14,7 +14,7 @@ use roadstead_rpc::pb::raft::v1 as pb;
 use super::{Entry, LogId, Membership, Payload, StoredMembership, Vote, Write};
 use crate::store::files::{damaged, failed};
 
-/// A value with one stored form.
+/// A raft value that is stored on disk as a protobuf message.
 pub(crate) trait StoredValue: Sized {
     type Message: Message + Default;
 

@@ -1,9 +1,9 @@
 //! Decides when the log is compacted into a snapshot.
 //!
-//! A snapshot writes the whole state, so its cost is weighed against the growth of the log since the last one: at least
-//! half the size of the last snapshot, and at least 16 MiB (see [`Compaction`]). Whatever the size of the state,
-//! snapshots then write two bytes for each byte of the log, and the log stays within half of the state. Raft asks after
-//! a fixed number of entries whether a snapshot is due; this module decides.
+//! A snapshot writes the whole state, so it is taken only when the log has grown enough since the last one. By default
+//! that is half the size of the last snapshot, and at least 16 MiB (see [`Compaction`]). Snapshots then write about two
+//! bytes for each byte of log, and the log stays smaller than half of the state. Raft asks this module after a fixed
+//! number of entries whether a snapshot is due.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -28,7 +28,7 @@ impl Compactor {
         self.growth.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Makes a snapshot due the next time that raft asks.
+    /// Forces a snapshot the next time that raft checks whether one is due, however little the log has grown.
     pub(crate) fn request_snapshot(&self) {
         self.is_requested.store(true, Ordering::Relaxed);
     }
@@ -40,7 +40,7 @@ impl Compactor {
             || self.growth.load(Ordering::Relaxed) >= self.compaction.log_bytes_min.max(share)
     }
 
-    /// Resets the growth and the request, because a snapshot begins.
+    /// Called when a snapshot begins. Resets the count of log growth, and clears an explicit request for a snapshot.
     pub(super) fn reset(&self) {
         self.is_requested.store(false, Ordering::Relaxed);
         self.growth.store(0, Ordering::Relaxed);

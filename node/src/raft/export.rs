@@ -8,8 +8,8 @@ use crate::blocking::blocking;
 use crate::raft::snapshot::Export;
 use crate::store::state::View;
 
-/// The snapshot file of `view`, in pieces. Nothing is written to disk. A slow reader delays nothing else; it only keeps
-/// the database pages of this view in use.
+/// Streams the metadata in `view` in the format of a raft snapshot file. Nothing is written to disk. A slow consumer
+/// does not block writes, but it keeps the database pages of `view` from being reused.
 pub(crate) fn pieces(view: View) -> impl Stream<Item = io::Result<Vec<u8>>> + Send {
     let export = move || Export::new(view);
     futures::stream::try_unfold(ExportState::Pending(export), |state| async move {

@@ -9,16 +9,15 @@ use std::sync::Arc;
 
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
-use roadstead_proto::offload::offload;
 
 use super::log_writer::{LogOperation, Writer};
 use super::{Entry, LogId, Types, Vote};
+use crate::blocking::blocking;
 use crate::raft::log_file::LogFile;
-use crate::store::files::failed;
 use crate::store::state::StateFile;
 
-/// Most bytes of entries in one replication request, which has at least one entry. A follower has to write them and
-/// respond within the time limit of a heartbeat.
+/// The byte limit for the log entries in one replication request. A single larger entry is still sent. A follower has
+/// to write the entries and respond within the time limit of a heartbeat.
 const READ_BYTES_MAX: usize = 1 << 20;
 
 /// openraft's handle on the log.
@@ -29,13 +28,14 @@ pub(crate) struct LogStore {
 }
 
 impl LogStore {
-    /// `state` has to complete a checkpoint before entries are purged.
+    /// Creates the log store. It needs `state`, because a log entry may be deleted only after its effect on the state
+    /// file is durable.
     pub(crate) fn new(file: Arc<LogFile>, writer: Writer, state: Arc<StateFile>) -> Self {
         Self { file, writer, state }
     }
 }
 
-/// A reader of the log, for replication and apply.
+/// Reads raft log entries, to replicate them and to apply them to the state machine.
 #[derive(Clone)]
 pub(crate) struct LogReader(Arc<LogFile>);
 
@@ -88,8 +88,8 @@ impl RaftLogStorage<Types> for LogStore {
         self.writer.run(LogOperation::Vote(*vote)).await
     }
 
-    /// Only updates the value in memory, because an operation of its own would cost an fsync per commit. The writer
-    /// saves the latest value with its next commit.
+    /// Updates the commit index in memory only, because writing it at once would cost an extra fsync for every raft
+    /// commit. The log writer saves it with its next write to the file.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.file.tail().committed = committed;
         self.writer.committed_advanced();
@@ -129,19 +129,20 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        // openraft purges only entries that a snapshot covers, and a snapshot is offered only after a checkpoint. This
-        // is a second safeguard, because entries that are purged before their effect is durable are lost.
+        // The state file is synced before log entries are deleted. Otherwise a crash could lose both an entry and its
+        // effect. This is only a second safeguard: openraft deletes only entries that a snapshot covers, and the state
+        // file is synced for each snapshot.
         let state = Arc::clone(&self.state);
-        offload(move || state.checkpoint_covering(upto.index)).await.map_err(failed)??;
+        blocking(move || state.checkpoint_covering(upto.index)).await?;
         {
             let mut tail = self.file.tail();
             tail.purged = tail.purged.max(Some(upto));
             tail.last = tail.last.max(Some(upto));
             tail.pending = tail.pending.split_off(&(upto.index + 1));
         }
-        // Raft waits for this call and sends no heartbeats meanwhile, and a purge may take long. So the writer purges
-        // in the background. Later operations are queued behind it, and entries that a crash leaves behind the snapshot
-        // are purged again.
+        // The entries are deleted in the background, because that may take long, and raft sends no heartbeats while it
+        // waits for this call. Later writes are queued behind the deletion. If a crash comes first, the entries are
+        // deleted after the restart.
         self.writer.purge(upto)
     }
 }

@@ -18,7 +18,7 @@ use super::{Entry, LogId, Vote};
 use crate::config::Compaction;
 use crate::store::files::{Closed, OpenDatabase, damaged, failed, open_database};
 use crate::store::full_disk::Disk;
-use crate::store::keys::{COMMITTED, ENTRIES, FACTS, LOG_CACHE_BYTES, LOG_FILE, PURGED, VOTE};
+use crate::store::layout::{COMMITTED, ENTRIES, FACTS, LOG_CACHE_BYTES, LOG_FILE, PURGED, VOTE};
 
 /// The log file, together with changes that are not written yet.
 pub(crate) struct LogFile {
@@ -29,7 +29,7 @@ pub(crate) struct LogFile {
     write_error: OnceLock<String>,
 }
 
-/// The log as raft sees it, ahead of the disk.
+/// The current state of the raft log in memory, including changes that are not on disk yet.
 #[derive(Default)]
 pub(super) struct PendingLog {
     pub(super) vote: Option<Vote>,
@@ -37,7 +37,8 @@ pub(super) struct PendingLog {
     /// The value of `committed` in the file.
     saved_committed: Option<LogId>,
     pub(super) purged: Option<LogId>,
-    /// The value of `purged` in the file. No entry may be deleted before the file marks it as purged.
+    /// The value of `purged` in the log file: the last entry that compaction has discarded. Entries may be physically
+    /// deleted only up to this one.
     saved_purged: Option<LogId>,
     pub(super) last: Option<LogId>,
     /// Entries that are appended and not yet synced. They are always the end of the log.
@@ -48,7 +49,8 @@ impl PendingLog {
     /// Marks these entries and this commit index as written to disk.
     pub(super) fn mark_synced<'a>(&mut self, entries: impl Iterator<Item = &'a Arc<Entry>>, committed: Option<LogId>) {
         for entry in entries {
-            // The index may have been truncated and appended again since. Then `pending` holds another entry for it.
+            // The entry is removed from `pending` only if it is the very one that was written. Raft may have truncated
+            // the log and appended another entry at the same index meanwhile.
             if self.pending.get(&entry.log_id.index).is_some_and(|pending| Arc::ptr_eq(pending, entry)) {
                 self.pending.remove(&entry.log_id.index);
             }
@@ -56,7 +58,8 @@ impl PendingLog {
         self.saved_committed = committed.or(self.saved_committed);
     }
 
-    /// The index up to which the file marks entries as purged. The value in memory may be ahead of it.
+    /// The index up to which the log file marks entries as discarded by compaction. The value in memory may be ahead of
+    /// it.
     pub(super) fn purged_on_disk(&self) -> Option<u64> {
         self.saved_purged.map(|id| id.index)
     }
@@ -71,19 +74,20 @@ impl PendingLog {
         if after == 0 { 0 } else { (u128::from(bytes) * u128::from(after) / u128::from(end - first)) as u64 }
     }
 
-    /// Records that the file marks the entries up to `upto` as purged.
+    /// Records that the log file now marks the entries up to `upto` as discarded by compaction.
     pub(super) fn mark_purge_saved(&mut self, upto: LogId) {
         self.saved_purged = self.saved_purged.max(Some(upto));
     }
 
-    /// Whether a commit now would advance the saved commit index.
+    /// Whether the commit index in memory differs from the one in the log file, and can be saved because the log
+    /// contains that entry.
     pub(super) fn committed_is_unsaved(&self) -> bool {
         self.committed != self.saved_committed && self.committed.map(|id| id.index) <= self.last.map(|id| id.index)
     }
 }
 
 impl LogFile {
-    /// Opens the log of a directory, or creates it. The last snapshot covers `covered`.
+    /// Opens the log of a directory, or creates it. `covered` is the last index that the current snapshot contains.
     pub(crate) fn open(
         disk: &Arc<Disk>,
         directory: &Path,
@@ -110,14 +114,16 @@ impl LogFile {
         {
             let mut facts = write.open_table(FACTS).map_err(failed)?;
             facts.insert(PURGED, last.encode().as_slice()).map_err(failed)?;
-            // Without this vote, the next term could be one that the log already contains.
+            // A vote for the leader of `last` is stored, so that raft's next term is higher than the term of `last`.
+            // Otherwise raft could reuse a term that the snapshot already contains.
             let vote = Vote { leader_id: last.leader_id, committed: true };
             facts.insert(VOTE, vote.encode().as_slice()).map_err(failed)?;
         }
         write.commit().map_err(failed)
     }
 
-    /// Returns the first write error. After one, redb refuses every write without naming the cause.
+    /// Remembers the first write error of the log file, and returns its message for every later error too. This keeps
+    /// the cause visible, because after one failure redb refuses all writes without naming it.
     pub(super) fn first_error(&self, error: io::Error) -> io::Error {
         let kind = error.kind();
         let reason = self.write_error.get_or_init(|| error.to_string());
@@ -142,7 +148,7 @@ impl LogFile {
     }
 
     pub(super) fn tail(&self) -> MutexGuard<'_, PendingLog> {
-        // Sections under this lock only move values, so a panic cannot leave them inconsistent.
+        // Code that holds this lock only moves values, so a panic cannot leave the state inconsistent.
         self.tail.lock()
     }
 
@@ -157,8 +163,9 @@ impl LogFile {
             }
             let on_disk_until = tail.pending.keys().next().map_or(to, |first| to.min(*first)).max(from);
             let pending: Vec<_> = tail.pending.range(on_disk_until..to).map(|(_, entry)| Arc::clone(entry)).collect();
-            // Begun under the lock: the transaction contains entries that left `pending` before, and those that leave
-            // later are copied above.
+            // The read transaction begins while the lock on the in-memory entries is held, so that no entry is missed.
+            // An entry that the writer has already saved is visible to the transaction, and any other was copied from
+            // `pending`.
             let transaction =
                 if from < on_disk_until { Some(self.database.begin_read().map_err(failed)?) } else { None };
             (from, on_disk_until, transaction, pending)
@@ -190,7 +197,8 @@ fn read_disk(
     into: &mut Vec<Entry>,
 ) -> io::Result<usize> {
     let table = transaction.open_table(ENTRIES).map_err(failed)?;
-    // The log may begin later than at 0: after the installation of a snapshot it begins behind the snapshot.
+    // The first index may be greater than 0: after a snapshot was installed, the log begins after the snapshot's last
+    // entry.
     let first = table.first().map_err(failed)?.map_or(from, |(first, _)| first.value());
     let mut expected = from.max(first.min(to));
     for row in table.range(from..to).map_err(failed)? {

@@ -13,7 +13,7 @@ use crate::config::Compaction;
 use crate::raft::codec::StoredValue as _;
 use crate::store::files::Closed;
 use crate::store::full_disk::Disk;
-use crate::store::keys::ENTRIES;
+use crate::store::layout::ENTRIES;
 use crate::testing::power::Power;
 
 /// The result of an append.

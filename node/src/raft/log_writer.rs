@@ -22,17 +22,19 @@ use super::compaction::Compactor;
 use super::{Entry, LogId, Types, Vote};
 use crate::raft::log_file::LogFile;
 use crate::store::files::failed;
-use crate::store::keys::{COMMITTED, ENTRIES, FACTS, PURGED, VOTE};
+use crate::store::layout::{COMMITTED, ENTRIES, FACTS, PURGED, VOTE};
 
-/// Most operations in one commit. Limits what redb rolls back after a crash, and how long the first operation waits.
+/// The most log operations in one transaction of the log file. This limits how much redb rolls back after a crash, and
+/// how long the first operation of a batch waits.
 const BATCH_MAX: usize = 256;
 
-/// Entries removed in one step of a sweep. A step takes two or three milliseconds, for which a proposal may have to
-/// wait.
+/// How many compacted log entries are deleted from the file in one transaction. That takes two or three milliseconds,
+/// during which new writes have to wait.
 const SWEEP_STEP: u64 = 500;
 
-/// How long a new commit index may wait to be saved with another commit. After a crash without a quorum, this member
-/// serves a state that is at most this much older.
+/// How long a new raft commit index may stay unsaved, so that it can be saved together with another write. A member
+/// that crashes and restarts without a quorum therefore serves a state that is up to this much older than before the
+/// crash.
 const COMMITTED_LAG: Duration = Duration::from_millis(50);
 
 /// A change of the log file.
@@ -41,11 +43,13 @@ pub(super) enum LogOperation {
     Vote(Vote),
     /// Removes entries at and after this index.
     TruncateFrom(u64),
-    /// Marks entries up to and including this one as purged. They stay in the file, invisible, until they are swept.
+    /// Marks the log entries up to and including this one as discarded by compaction. They stay in the file, invisible,
+    /// until the writer deletes them in the background.
     Purge(LogId),
     /// Changes nothing. Completes when all operations before it, and the commit index, are durable.
     Flush,
-    /// The commit index has advanced. It is saved with the next commit, or alone if there is none for a while.
+    /// Raft's commit index has advanced. It is saved with the next write to the log file, or on its own after
+    /// `COMMITTED_LAG`.
     CommittedAdvanced,
 }
 
@@ -62,7 +66,9 @@ impl ResultReceiver {
         match self {
             Self::Raft(flushed) => flushed.io_completed(result),
             // The caller may have stopped waiting.
-            Self::Caller(sender) => drop(sender.send(result)),
+            Self::Caller(sender) => {
+                let _ = sender.send(result);
+            }
             Self::None => {}
         }
     }
@@ -93,14 +99,14 @@ impl Writer {
         self.send(Job { operation: LogOperation::Append(entries), receiver: ResultReceiver::Raft(flushed) })
     }
 
-    /// Removes entries up to and including `upto`, before any operation that is queued later.
+    /// Queues the removal of the log entries up to and including `upto`, and returns without waiting for it.
     pub(super) fn purge(&self, upto: LogId) -> io::Result<()> {
         self.send(Job { operation: LogOperation::Purge(upto), receiver: ResultReceiver::None })
     }
 
-    /// Reports that the commit index has advanced. The next commit saves it.
+    /// Tells the writer that raft's commit index has advanced, so that it is saved with the next write to the log file.
     pub(super) fn committed_advanced(&self) {
-        // Fails only if the writer has stopped, which every other operation reports.
+        // The error is ignored. Sending fails only if the writer has stopped, and the next append or vote reports that.
         let _ = self.send(Job { operation: LogOperation::CommittedAdvanced, receiver: ResultReceiver::None });
     }
 
@@ -130,7 +136,7 @@ type Jobs = mpsc::UnboundedReceiver<Job>;
 async fn drive(file: Arc<LogFile>, mut jobs: Jobs) {
     let mut batch = Vec::new();
     let mut commit_index_due_at: Option<Instant> = None;
-    // A crash may have left purged entries in the file.
+    // Starts as `false`, because a crash may have left compacted entries in the log file that still have to be deleted.
     let mut is_swept = false;
     let mut swept_to = None;
     loop {
@@ -166,19 +172,20 @@ async fn drive(file: Arc<LogFile>, mut jobs: Jobs) {
             return;
         }
         is_swept &= file.tail().purged_on_disk() == swept_to;
-        // After a failed commit redb refuses all further ones. Queued operations then get the error, and the commit
-        // index is not saved any more.
+        // Schedules a write for an unsaved raft commit index, unless the last transaction failed. After a failure redb
+        // refuses all further transactions, so another attempt would be pointless.
         let is_due = succeeded && file.tail().committed_is_unsaved();
         commit_index_due_at = is_due.then(|| Instant::now() + COMMITTED_LAG);
     }
 }
 
-/// Deletes some of the purged entries. Returns whether none are left. Runs without fsync: the next commit makes it
-/// durable, and entries that a crash restores are swept again.
+/// Deletes some of the compacted entries from the log file. Returns whether none are left. It needs no fsync: the next
+/// write makes the deletion durable, and entries that reappear after a crash are deleted again.
 async fn sweep_some(file: &Arc<LogFile>) -> bool {
     let file = Arc::clone(file);
     let swept = offload(move || sweep(&file).map_err(|error| file.first_error(error))).await.map_err(failed).flatten();
-    // The next operation reports the error to its caller.
+    // An error is only logged, and counts as "nothing left to delete". The next write to the log file fails too, and
+    // reports the error to its caller.
     swept
         .inspect_err(|error| tracing::error!(%error, "failed to delete purged entries of the raft log"))
         .unwrap_or(true)
@@ -203,8 +210,8 @@ fn can_be_delayed(batch: &[Job]) -> bool {
     batch.iter().all(|job| matches!(job.operation, LogOperation::CommittedAdvanced))
 }
 
-/// Commits the first batch, then the operations that were queued meanwhile, until the queue is empty. Returns whether
-/// the last commit succeeded.
+/// Writes the batch `first` to the log file, and then further batches until the queue is empty. Returns the queue, and
+/// whether the last transaction succeeded.
 fn commit_all(file: &LogFile, first: Vec<Job>, mut jobs: Jobs) -> (Jobs, bool) {
     let mut batch = first;
     loop {
@@ -217,7 +224,8 @@ fn commit_all(file: &LogFile, first: Vec<Job>, mut jobs: Jobs) -> (Jobs, bool) {
 }
 
 fn commit(file: &LogFile, batch: Vec<Job>) -> bool {
-    // Read before the transaction, so that the commit index is never ahead of the entries in it.
+    // Raft's commit index is read before the write transaction begins, so that the saved index is never ahead of the
+    // entries in that transaction.
     let committed = file.tail().committed;
     let result = write(file, &batch, committed).map_err(|error| file.first_error(error));
     if let Err(error) = &result {
@@ -226,7 +234,9 @@ fn commit(file: &LogFile, batch: Vec<Job>) -> bool {
     if let Ok(saved) = &result {
         let mut tail = file.tail();
         tail.mark_synced(batch.iter().flat_map(Job::entries), *saved);
-        batch.iter().filter_map(Job::purges).for_each(|upto| tail.mark_purge_saved(upto));
+        for upto in batch.iter().filter_map(Job::purges) {
+            tail.mark_purge_saved(upto);
+        }
     }
     let result = result.map(drop);
     for job in batch {

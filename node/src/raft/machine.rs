@@ -1,4 +1,5 @@
-//! Applies committed entries: updates the rows and returns outcomes and changes.
+//! The raft state machine: applies committed log entries to the state file, returns their results, and publishes the
+//! changes to watchers.
 //!
 //! Each batch is one transaction without fsync. It updates the rows, the applied index and the membership together.
 //! After a crash raft applies again from the index in the state file. See [`StateFile`] for when that index becomes
@@ -16,6 +17,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use roadstead_proto::epoch::Revision;
+use roadstead_proto::metadata::ChangeFeed;
 use roadstead_proto::offload::offload;
 use roadstead_state::apply;
 
@@ -23,17 +25,18 @@ use super::codec::StoredValue;
 use super::compaction::Compactor;
 use super::snapshot::{SnapshotFile, Snapshots};
 use super::{ApplyAnswer, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, Write};
+use crate::blocking::blocking;
 use crate::store::files::{damaged, failed};
 use crate::store::full_disk::is_disk_full;
 use crate::store::rows::WriteRows;
 use crate::store::state::{AppliedState, StateFile, View};
-use crate::watch::Publisher;
 
-/// Most entries in one transaction. Limits its memory, and how long the first entry waits for its result.
+/// The most log entries that are applied in one transaction. This limits the memory of the transaction, and how long
+/// the first entry waits for its result.
 const BATCH_MAX: usize = 1024;
 
-/// Number of entries after which a checkpoint is due. Each entry changes two or three pages, and apply waits until all
-/// of them are on disk: some ten megabytes.
+/// Number of applied entries after which the state file is synced (a checkpoint). Each entry changes two or three
+/// pages, so a checkpoint writes some ten megabytes. No entry is applied meanwhile.
 const CHECKPOINT_EVERY: u64 = 1024;
 
 /// Pause before another attempt to write a snapshot that did not fit on the disk.
@@ -43,7 +46,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(30);
 pub(crate) struct Machine {
     state: Arc<StateFile>,
     snapshots: Arc<Snapshots>,
-    publisher: Arc<Publisher>,
+    feed: Arc<ChangeFeed>,
     compactor: Arc<Compactor>,
     applied: Option<LogId>,
     membership: StoredMembership,
@@ -53,11 +56,11 @@ impl Machine {
     pub(crate) fn new(
         state: Arc<StateFile>,
         snapshots: Arc<Snapshots>,
-        publisher: Arc<Publisher>,
+        feed: Arc<ChangeFeed>,
         compactor: Arc<Compactor>,
     ) -> io::Result<Self> {
         let (applied, membership) = decode_applied_state(state.read()?.applied_state()?)?;
-        Ok(Self { state, snapshots, publisher, compactor, applied, membership })
+        Ok(Self { state, snapshots, feed, compactor, applied, membership })
     }
 
     async fn apply_batch(&mut self, batch: Vec<EntryResponder<Types>>) -> io::Result<()> {
@@ -75,13 +78,17 @@ impl Machine {
         let state = Arc::clone(&self.state);
         // Offloaded from the runtime's worker threads, because the transaction may have to wait for a checkpoint's
         // fsync.
-        let answers = offload(move || state.write(|rows| Ok((apply_entries(rows, &entries)?, applied_state))));
-        let answers = answers.await.map_err(failed)??;
+        let answers = blocking(move || state.write(|rows| Ok((apply_entries(rows, &entries)?, applied_state))));
+        let answers = answers.await?;
         self.applied = applied;
         self.membership = membership;
-        // Published after the commit, so that a watcher that learns of a change can read it.
+        // The changes are sent to the watching gateways only after the transaction has committed, so that a gateway can
+        // read a change as soon as it learns of it.
         let changes = answers.iter().filter_map(|answer| answer.0.as_ref()).flat_map(|answer| &answer.changes);
-        self.publisher.publish(changes, Revision(applied.map_or(0, |id| id.index)));
+        for change in changes {
+            self.feed.publish(change.clone());
+        }
+        self.feed.reached(Revision(applied.map_or(0, |id| id.index)));
         for (responder, answer) in responders.into_iter().zip(answers) {
             if let Some(responder) = responder {
                 responder.send(answer);
@@ -95,7 +102,7 @@ impl Machine {
             return Ok(());
         }
         let state = Arc::clone(&self.state);
-        offload(move || state.checkpoint()).await.map_err(failed)?
+        blocking(move || state.checkpoint()).await
     }
 }
 
@@ -143,7 +150,8 @@ impl RaftStateMachine<Types> for Machine {
 
     async fn get_snapshot_builder(&mut self) -> Builder {
         self.compactor.reset();
-        // The view is taken here, between two batches. The builder reads it while further batches are applied.
+        // The read transaction for the snapshot is opened here, between two batches of log entries, so that it sees a
+        // consistent state. Further entries are applied while the snapshot is written.
         Builder {
             view: Some(self.state.read()),
             state: Arc::clone(&self.state),
@@ -155,9 +163,9 @@ impl RaftStateMachine<Types> for Machine {
         let state = Arc::clone(&self.state);
         let snapshots = Arc::clone(&self.snapshots);
         let meta = meta.clone();
-        let installed = offload(move || install(&state, &snapshots, meta, snapshot));
-        (self.applied, self.membership) = decode_applied_state(installed.await.map_err(failed)??)?;
-        self.publisher.compact(Revision(self.applied.map_or(0, |id| id.index)));
+        let installed = blocking(move || install(&state, &snapshots, meta, snapshot));
+        (self.applied, self.membership) = decode_applied_state(installed.await?)?;
+        self.feed.compact(Revision(self.applied.map_or(0, |id| id.index)));
         Ok(())
     }
 
@@ -166,8 +174,9 @@ impl RaftStateMachine<Types> for Machine {
     }
 }
 
-/// Replaces the snapshot file before the state. After a crash in between, a restart installs the new snapshot again. In
-/// the other order, a crash would leave an old snapshot file, from which other members could not catch up.
+/// Installs a snapshot: replaces the snapshot file first, and then the state file. After a crash in between, a restart
+/// installs the new snapshot again. In the other order, a crash would leave an old snapshot file, from which other
+/// members could not catch up.
 fn install(
     state: &StateFile,
     snapshots: &Snapshots,
@@ -204,17 +213,20 @@ impl RaftSnapshotBuilder<Types> for Builder {
         loop {
             let state = Arc::clone(&self.state);
             let snapshots = Arc::clone(&self.snapshots);
-            // Once a snapshot is offered, raft purges the log up to it. So the state has to be durable first.
+            // The state file is synced before the new snapshot is published, because raft then deletes the log entries
+            // that the snapshot covers.
             let build = move || snapshots.build(&view, || state.checkpoint());
             match offload(build).await.map_err(failed)? {
-                // Any error would end raft. The incomplete file was removed.
+                // Raft stops on any error of the builder, so a full disk leads to a retry instead. The incomplete file
+                // was removed.
                 Err(error) if is_disk_full(&error) => {
                     tracing::warn!(%error, retry_in = ?RETRY_PAUSE, "the disk has no space for a snapshot of the metadata");
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
                 result => return result,
             }
-            // An old view would keep redb from reusing space.
+            // The next attempt to write the snapshot uses a new read transaction, because keeping the old one open
+            // would stop redb from reusing space.
             view = self.state.read()?;
         }
     }

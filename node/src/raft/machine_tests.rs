@@ -5,7 +5,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::store::full_disk::Disk;
-use crate::store::keys::{PART_SUFFIX, SNAPSHOT_FILE};
+use crate::store::layout::{PART_SUFFIX, SNAPSHOT_FILE};
 
 /// Raft would stop if the builder returned an error.
 #[cfg(target_os = "linux")]

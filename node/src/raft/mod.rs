@@ -14,7 +14,7 @@ pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod slow_members;
 pub(crate) mod snapshot;
-mod sync_guard;
+mod syncing_writer;
 pub(crate) mod wire;
 
 use std::fmt;

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures::Stream;
 use futures::future::{Either, select};
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::metrics::RaftServerMetrics;
 use openraft::network::{RPCOption, RPCTypes};
 use openraft::raft::{
@@ -29,6 +29,7 @@ use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
 use prost::Message as _;
 use roadstead_proto::limits;
+use roadstead_proto::limits::NODE_CALL_TIMEOUT;
 use roadstead_proto::time::Timestamp;
 use roadstead_rpc::pb::raft::v1 as pb;
 use roadstead_rpc::pb::raft::v1::raft_client::RaftClient;
@@ -45,10 +46,8 @@ use crate::blocking::blocking;
 use crate::clock_skew::ClockSkew;
 use crate::raft_group::name::GroupName;
 
-/// Time limit for an append with entries. openraft's own limit is that of a heartbeat, which is shorter than an
-/// fsync on a busy disk: the same entries would be sent again and again.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(3);
-/// An append gets one more second for this many bytes: on a slow line, TCP needs several round trips for them.
+/// The assumed throughput of a slow link. The timeout of an `AppendEntries` call grows by one second for every block of
+/// this size in the request, because TCP may need several round trips for it.
 const APPEND_BYTES_PER_SECOND: usize = 128 << 10;
 
 /// Size of the pieces in which a snapshot is sent.
@@ -66,11 +65,11 @@ pub(crate) struct Peers {
     node_id: u64,
     name: Arc<GroupName>,
     dialer: Dialer,
-    /// Receives the times of the other members.
+    /// Records the clock times that the other members send with their responses.
     skew: Arc<ClockSkew>,
-    /// Set once raft has started.
+    /// The current membership, in which addresses are looked up. Set once raft has started.
     membership: Arc<OnceLock<MembershipWatch>>,
-    /// Members whose last call failed. Only changes are logged.
+    /// The members whose last call failed. A log message is written only when a member enters or leaves this set.
     unreachable: Arc<Mutex<BTreeSet<u64>>>,
     slow: Arc<SlowMembers>,
 }
@@ -164,8 +163,9 @@ impl Peer {
                 self.peers.log_reachability(self.target, &address, Some(&error));
                 Err(Unreachable::from_string(error).into())
             }
-            // A slow heartbeat is not logged. If the member is unreachable, the connection breaks, and that is logged.
-            Err(_) if timeout < APPEND_TIMEOUT && action == RPCTypes::AppendEntries => {
+            // The timeout of a heartbeat is not logged, because the member may only be slow. If it is unreachable, the
+            // connection breaks, and that error is logged.
+            Err(_) if timeout < NODE_CALL_TIMEOUT && action == RPCTypes::AppendEntries => {
                 Err(Timeout { action, id: self.peers.node_id, target: self.target, timeout }.into())
             }
             Err(_) => {
@@ -175,8 +175,9 @@ impl Peer {
         }
     }
 
-    /// Makes a small call whose answer counts within `limit`. The call continues after that, so that a new connection is
-    /// completed, and a slow member can be told from an unreachable one.
+    /// Makes a small call, such as a heartbeat or a vote, and waits at most `limit` for the response. After that the
+    /// call continues in the background. This lets a new connection be completed, and shows whether the member is slow
+    /// or unreachable.
     async fn timed_call<T: Send + 'static, F: Future<Output = CallResult<T>> + Send + 'static>(
         &self,
         action: RPCTypes,
@@ -187,7 +188,7 @@ impl Peer {
         let target = self.target;
         let sent_at = Instant::now();
         let spawn = |client| {
-            let call = tokio::time::timeout(APPEND_TIMEOUT.max(limit), call(client));
+            let call = tokio::time::timeout(NODE_CALL_TIMEOUT.max(limit), call(client));
             let task = tokio::spawn(async move {
                 let response = call.await.map_err(|_| Status::unavailable("no response"))??;
                 slow.record(target, sent_at.elapsed(), limit);
@@ -204,8 +205,9 @@ pub(crate) fn raft_client(channel: Channel) -> RaftClient<Channel> {
     RaftClient::new(channel).max_decoding_message_size(limits::RPC_MESSAGE_MAX)
 }
 
+/// An invalid response means that the remote member is faulty or incompatible, so an immediate retry does not help.
 fn decoded<T>(response: io::Result<T>) -> Result<T, RPCError<Types>> {
-    response.map_err(|error| wire::invalid_response(&error))
+    response.map_err(|error| RPCError::Network(NetworkError::new(&error)))
 }
 
 impl RaftNetworkV2<Types> for Peer {
@@ -217,7 +219,7 @@ impl RaftNetworkV2<Types> for Peer {
         option: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let request = wire::append_request(self.envelope(), &rpc);
-        let timeout = APPEND_TIMEOUT + Duration::from_secs((request.encoded_len() / APPEND_BYTES_PER_SECOND) as u64);
+        let timeout = NODE_CALL_TIMEOUT + Duration::from_secs((request.encoded_len() / APPEND_BYTES_PER_SECOND) as u64);
         let call = |mut client: RaftClient<Channel>| async move { client.append(request).await };
         let response = match rpc.entries.is_empty() {
             true => self.timed_call(RPCTypes::AppendEntries, option.hard_ttl(), call).await?,
@@ -289,12 +291,13 @@ impl RaftNetworkV2<Types> for Peer {
     }
 }
 
-/// Number of bytes sent of a snapshot.
+/// Number of pieces of a snapshot that were sent.
 #[derive(Debug, Default)]
 struct TransferProgress(AtomicU64);
 
 impl TransferProgress {
-    /// All data was sent. The receiver now verifies and installs the snapshot, so the transfer cannot stall any more.
+    /// The value that means that the whole snapshot was sent. It disables stall detection, because the receiver may
+    /// take long to verify and install the snapshot.
     const COMPLETE: u64 = u64::MAX;
 
     /// Returns once no data was sent for [`SNAPSHOT_STALL`].
@@ -313,8 +316,8 @@ impl TransferProgress {
     }
 }
 
-/// Splits a snapshot into pieces for sending. If the file cannot be read to its end the stream ends early, and the
-/// receiver detects the missing trailer.
+/// Splits a snapshot file into pieces for sending. After a read error the stream just ends. The receiver detects that,
+/// because the checksum record at the end of the file is missing.
 fn pieces(
     first: pb::SnapshotPiece,
     file: SnapshotFile,

@@ -1,4 +1,5 @@
-//! Which members answer too late for raft, so that the reason for a group without writes can be reported.
+//! Tracks the members whose responses arrive too late to count for the quorum. The status reports them, to explain why
+//! a group accepts no writes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,12 +7,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Consecutive late answers after which a member counts as slow. A single one may have waited for its connection.
+/// Number of consecutive late responses after which a member counts as slow. A single response may be late only because
+/// a connection had to be opened.
 const LATE_ANSWERS: u32 = 3;
-/// A member is no longer reported if it was not called for this long: only a leader and a candidate call others.
+/// A slow member is no longer reported once it has not responded for this long. This node may have stopped calling it:
+/// only a leader and a candidate call other members.
 const REPORTED_FOR: Duration = Duration::from_secs(5);
 
-/// The late answers of each member since its last timely one.
+/// For each raft member, the responses that came too late to count for the quorum, since its last timely response.
 #[derive(Debug, Default)]
 pub(crate) struct SlowMembers(Mutex<BTreeMap<u64, LateAnswers>>);
 
@@ -23,7 +26,8 @@ struct LateAnswers {
 }
 
 impl SlowMembers {
-    /// Records an answer that counts within `limit`. Only changes are logged.
+    /// Records a response of `node`, which is late if `round_trip` exceeds `limit`. Logs when the member becomes slow
+    /// or recovers.
     pub(super) fn record(&self, node: u64, round_trip: Duration, limit: Duration) {
         let mut late = self.0.lock();
         let before = late.remove(&node).map_or(0, |late| late.count);
@@ -45,7 +49,7 @@ impl SlowMembers {
         }
     }
 
-    /// Those of `nodes` that are slow now, with their last round trip.
+    /// Returns the raft members among `nodes` that currently respond too slowly, each with its last round-trip time.
     pub(crate) fn among(&self, nodes: impl Iterator<Item = u64>) -> Vec<(u64, Duration)> {
         let late = self.0.lock();
         let is_slow = |late: &&LateAnswers| late.count >= LATE_ANSWERS && late.at.elapsed() < REPORTED_FOR;

@@ -16,14 +16,14 @@ use roadstead_rpc::pb::raft::v1 as pb;
 use sha2::{Digest, Sha256};
 
 use super::codec::StoredValue;
-use super::sync_guard::SyncGuard;
+use super::syncing_writer::SyncingWriter;
 use super::{LogId, Snapshot, SnapshotMeta, StoredMembership};
 use crate::store::files::{damaged, failed, replace};
-use crate::store::keys::{PART_SUFFIX, SNAPSHOT_FILE};
+use crate::store::layout::{PART_SUFFIX, SNAPSHOT_FILE};
 use crate::store::rows::TABLE_ID_BYTES;
 use crate::store::state::{AppliedState, View};
 
-/// Longest record accepted. The largest rows hold manifests, which are smaller.
+/// The size limit of one record in a snapshot file. The largest records hold manifests, which stay below it.
 const RECORD_BYTES_MAX: u64 = 64 << 20;
 
 /// The snapshots of a directory: the current one, and those being written or received.
@@ -76,7 +76,7 @@ impl Snapshots {
     pub(crate) fn build(&self, view: &View, before_offer: impl FnOnce() -> io::Result<()>) -> io::Result<Snapshot> {
         let applied_state = view.applied_state()?;
         let part = self.new_part()?;
-        let mut writer = RecordWriter::new(SyncGuard::buffered(&part.file));
+        let mut writer = RecordWriter::new(SyncingWriter::buffered(&part.file));
         writer.write(header_record(&applied_state))?;
         view.for_each(|key, value| writer.write(row_record(key, value)))?;
         writer.finish()?.flush()?;
@@ -86,8 +86,8 @@ impl Snapshots {
         self.current()?.ok_or_else(|| damaged("the snapshot that was just written is missing"))
     }
 
-    /// Writes the rows of another snapshot with a different header, as the first snapshot of this directory. `map`
-    /// returns the new value of a row, or `None` to leave it out.
+    /// Copies the rows of another snapshot into the first snapshot of this data directory, with `applied_state` in its
+    /// header. `map` returns the new value of a row, or `None` to leave the row out.
     pub(crate) fn rewrite(
         &self,
         mut rows: Reader,
@@ -95,17 +95,19 @@ impl Snapshots {
         map: impl Fn(&[u8], Vec<u8>) -> io::Result<Option<Vec<u8>>>,
     ) -> io::Result<()> {
         let part = self.new_part()?;
-        let mut writer = RecordWriter::new(SyncGuard::buffered(&part.file));
+        let mut writer = RecordWriter::new(SyncingWriter::buffered(&part.file));
         writer.write(header_record(applied_state))?;
         while let Some((key, value)) = rows.next_row()? {
-            map(&key, value)?.map_or(Ok(()), |value| writer.write(row_record(&key, &value)))?;
+            if let Some(value) = map(&key, value)? {
+                writer.write(row_record(&key, &value))?;
+            }
         }
         writer.finish()?.flush()?;
         part.file.sync_all()?;
         self.offer(part, meta_of(applied_state)?)
     }
 
-    /// Makes a complete file the current snapshot, unless the current one covers at least as much.
+    /// Makes `file` the current raft snapshot, unless the current one covers at least as much of the log.
     pub(crate) fn offer(&self, mut file: SnapshotFile, meta: SnapshotMeta) -> io::Result<()> {
         let mut current = self.current.lock();
         if current.as_ref().is_some_and(|current| current.last_log_id >= meta.last_log_id) {
@@ -125,12 +127,13 @@ impl Snapshots {
     }
 }
 
-/// An open snapshot file. Raft passes it from a builder to a sender, and from a receiver to the state machine.
+/// An open raft snapshot file: one that is sent to another member, or one that was received and is to be installed.
 #[derive(Debug)]
 pub(crate) struct SnapshotFile {
     file: File,
     path: PathBuf,
-    /// Whether the file is not offered yet. Such a file is removed when dropped.
+    /// Whether the file still has its temporary name, and is not the current snapshot. Such a file is removed when
+    /// dropped.
     is_part: bool,
 }
 
@@ -149,7 +152,7 @@ impl Read for SnapshotFile {
 impl Drop for SnapshotFile {
     fn drop(&mut self) {
         if self.is_part {
-            // If this fails, the next start removes the file.
+            // A failure to delete the temporary file is ignored, because the next start removes such files.
             let _ = std::fs::remove_file(&self.path);
         }
     }
@@ -166,8 +169,8 @@ impl Incoming {
         self.part.file.write_all(bytes)
     }
 
-    /// Verifies the received snapshot and returns it. Raft must never get an incomplete one, because it would stop
-    /// permanently.
+    /// Verifies the received snapshot and returns it. Raft must never get an incomplete snapshot, because a failed
+    /// installation stops it permanently.
     pub(crate) fn finish(self) -> io::Result<SnapshotFile> {
         self.part.file.sync_all()?;
         let mut reader = self.part.reader()?;
@@ -232,7 +235,8 @@ impl<W: Write> RecordWriter<W> {
     }
 }
 
-/// The snapshot of a view in pieces. Each piece is built on demand, in memory.
+/// Encodes a point-in-time view of the metadata as a snapshot file, piece by piece. Each piece is built on demand, in
+/// memory.
 pub(crate) struct Export {
     view: View,
     writer: RecordWriter<Vec<u8>>,
@@ -274,7 +278,8 @@ impl Export {
     }
 }
 
-/// Reads a snapshot record by record. Reports the end only after the trailer proved that nothing is missing.
+/// Reads a snapshot file record by record. It reports the end only after it has verified the row count and the checksum
+/// in the last record.
 pub(crate) struct Reader {
     input: BufReader<File>,
     header: pb::SnapshotHeader,
@@ -300,12 +305,13 @@ impl Reader {
         meta_of(&self.applied_state())
     }
 
-    /// The applied index and the membership that the rows reflect.
+    /// The last applied log index and the raft membership at the time of the snapshot.
     pub(crate) fn applied_state(&self) -> AppliedState {
         AppliedState { applied: self.header.last_applied, membership: self.header.membership.clone() }
     }
 
-    /// Returns the next row with its whole key, or `None` after the last, once the trailer is verified.
+    /// Returns the next key and value. The key includes the table id as a prefix. Returns `None` at the end of the
+    /// snapshot, once its checksum is verified.
     pub(crate) fn next_row(&mut self) -> io::Result<Option<(Vec<u8>, Vec<u8>)>> {
         let bytes = read_record(&mut self.input)?;
         match decode_record(&bytes)? {

@@ -3,7 +3,6 @@
 
 use std::io;
 
-use openraft::errors::{NetworkError, RPCError};
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -13,17 +12,12 @@ use roadstead_rpc::pb::raft::v1 as pb;
 use super::codec::{StoredValue, missing};
 use super::{Entry, LogId, Types, Vote};
 
-fn vote(message: Option<pb::Vote>) -> io::Result<Vote> {
+pub(crate) fn vote(message: Option<pb::Vote>) -> io::Result<Vote> {
     Vote::from_message(message.ok_or_else(|| missing("a vote"))?)
 }
 
 fn log_id(message: Option<pb::LogId>) -> io::Result<Option<LogId>> {
     message.map(LogId::from_message).transpose()
-}
-
-/// The error for an invalid response. The remote member is faulty or incompatible, so an immediate retry does not help.
-pub(super) fn invalid_response(error: &io::Error) -> RPCError<Types> {
-    RPCError::Network(NetworkError::new(error))
 }
 
 pub(super) fn append_request(envelope: pb::Envelope, rpc: &AppendEntriesRequest<Types>) -> pb::AppendRequest {
@@ -142,10 +136,6 @@ pub(super) fn transfer_response_from(
             actual: log_id(not_flushed.last_log)?,
         }),
     })
-}
-
-pub(crate) fn snapshot_vote(message: Option<pb::Vote>) -> io::Result<Vote> {
-    vote(message)
 }
 
 pub(crate) fn snapshot_response(answer: &SnapshotResponse<Types>) -> pb::SnapshotResponse {

@@ -5,9 +5,6 @@
 //! would make the member unreachable: the process at the address has to respond with the member's number and the
 //! group's name. The leader verifies and records the addresses of other members. If the leader itself has moved, the
 //! other members verify its address, because they have to reach it.
-//!
-//! The leader calls the new address, and records it if this member of this group answers. If the leader itself has moved, the other
-//! members verify its address.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,17 +13,18 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{BasicNode, ChangeMembers};
 use parking_lot::Mutex;
+use roadstead_proto::limits::NODE_CALL_TIMEOUT;
 use roadstead_rpc::ProcessRole;
 use roadstead_rpc::pb::raft::v1 as pb;
 use tokio::time::timeout;
 
-use crate::membership::{MembershipChanges, MembershipError, PEER_TIMEOUT};
+use crate::membership::{MembershipChanges, MembershipError};
 use crate::raft;
 use crate::raft::network::raft_client;
 
-/// Time limit for a greeting that announces an address. The called member verifies the address with a call of its own
-/// before it responds.
-const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2 * PEER_TIMEOUT.as_secs());
+/// Time limit for a `Greet` call that announces a new address. The called member verifies the address with a call of
+/// its own before it responds.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2 * NODE_CALL_TIMEOUT.as_secs());
 
 /// Detects the removal of this member, and keeps the recorded addresses of all members up to date.
 pub(crate) struct Greeter {
@@ -56,12 +54,14 @@ impl Greeter {
             }
             return;
         }
-        let time_limit = if has_moved { ANNOUNCE_TIMEOUT } else { PEER_TIMEOUT };
+        let time_limit = if has_moved { ANNOUNCE_TIMEOUT } else { NODE_CALL_TIMEOUT };
         let local_index = metrics.committed_membership_config.log_id().map_or(0, |id| id.index);
         for (node, address) in self.others(membership) {
             let Some(response) = self.greet_one(node, &address, time_limit).await else { continue };
             let remote_index = response.membership.map_or(0, |id| id.index);
-            // A new member may not have applied its own addition yet, but the other members have.
+            // This member stops if the other one says that it was removed. The answer is trusted only if the other
+            // member's raft membership is at least as recent as the local one. With an older one, it may not know yet
+            // that this member was added.
             if !response.is_member && remote_index >= local_index {
                 self.membership.stop_reason.set(format!("node {} was removed from the cluster", self.membership.id));
                 return;
@@ -87,8 +87,9 @@ impl Greeter {
         Some(response.ok()?.ok()?.into_inner())
     }
 
-    /// Handles the announcement that `node` is at `address`. The leader verifies the address and records it. If `node`
-    /// is the leader itself, this member only verifies it. Returns whether the node was found there.
+    /// Handles the announcement that the member `node` has moved to `address`. The leader verifies the address and
+    /// records it in the raft membership. A follower only verifies it, and only if `node` is the leader. Returns
+    /// whether `node` was reached at the address.
     pub(crate) async fn handle_address(&self, node: u64, address: &str) -> Result<bool, MembershipError> {
         let metrics = self.membership.group.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
@@ -101,21 +102,21 @@ impl Greeter {
             return Ok(false);
         }
         let found = async {
-            // Another member may still be recorded at this address, because the two may have swapped addresses. The
-            // check proves that the other one is not there any more.
-            self.membership.verify_address(node, address, PEER_TIMEOUT).await?;
+            // The address is not rejected if another member is still recorded at it, because the two may have swapped
+            // addresses. If `node` responds there, the other member has left it.
+            self.membership.verify_address(node, address, NODE_CALL_TIMEOUT).await?;
             if is_leader { self.record_address(node, address).await } else { Ok(()) }
         };
         found.await.inspect_err(|error| self.log_rejection(node, error))?;
         Ok(true)
     }
 
-    /// Records the address of this member, the leader, if the others find it there. In a group of one it verifies the
-    /// address itself.
+    /// Records the new address of this leader in the raft membership, once another member has reached it there. A
+    /// leader without other members verifies the address itself.
     async fn record_own_address(&self, membership: &raft::Membership) -> Result<(), MembershipError> {
         let others = self.others(membership);
         if others.is_empty() {
-            self.membership.verify_address(self.membership.id, &self.membership.address, PEER_TIMEOUT).await?;
+            self.membership.verify_address(self.membership.id, &self.membership.address, NODE_CALL_TIMEOUT).await?;
             return self.record_address(self.membership.id, &self.membership.address).await;
         }
         let mut is_found = false;
@@ -126,14 +127,14 @@ impl Greeter {
             refusal = refusal.or(Some(response.refusal).filter(|refusal| !refusal.is_empty()));
         }
         match refusal {
-            // One member that reaches the address is enough, even if others do not.
+            // The leader's new address is recorded if at least one other member has reached it.
             _ if is_found => self.record_address(self.membership.id, &self.membership.address).await,
             Some(reason) => Err(MembershipError::NotFound {
                 node: self.membership.id,
                 address: self.membership.address.clone(),
                 reason,
             }),
-            // No member responded. The next step tries again.
+            // No member responded. The background job announces the address again at its next run.
             None => Ok(()),
         }
     }

@@ -18,19 +18,20 @@ pub(crate) fn new_name() -> io::Result<String> {
     Ok(format!("{:032x}", u128::from_be_bytes(name)))
 }
 
-/// The group name, in memory and in the marker of the directory.
+/// The name of this member's raft group. It is kept in memory, and stored in the marker file of the data directory.
 #[derive(Debug)]
 pub(crate) struct GroupName {
     directory: PathBuf,
     node: u64,
     name: OnceLock<String>,
-    /// See [`Marker::joined_after`]. Set before the name.
+    /// The log index of the last raft membership before this member was added: see [`Marker::joined_after`]. It is
+    /// written before `name`, so it is valid whenever `name` is set.
     joined_after: AtomicU64,
-    /// Held while the marker is written.
+    /// Held while the group name is written to the marker file of the data directory.
     write_lock: Mutex<()>,
 }
 
-/// Why a member does not adopt a group name.
+/// Why a node cannot store the name of the raft group that it is to join.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AdoptError {
     #[error("node {node} belongs to cluster {current}, not to cluster {requested}")]
@@ -74,12 +75,13 @@ impl GroupName {
         self.name.get().map(String::as_str)
     }
 
-    /// `None` while the member waits to join a group.
+    /// The log index of the last membership before this member was added. `None` while it waits to join a group.
     pub(crate) fn joined_after(&self) -> Option<u64> {
         self.get().map(|_| self.joined_after.load(Ordering::SeqCst))
     }
 
-    /// Adopts a group name and persists it. Blocks.
+    /// Makes `name` the name of this node's raft group, and writes it to the marker file. Fails if the node belongs to
+    /// another group. Does blocking I/O.
     pub(crate) fn adopt(&self, name: &str, joined_after: u64) -> Result<(), AdoptError> {
         let _guard = self.write_lock.lock();
         match self.get() {
@@ -101,12 +103,12 @@ impl GroupName {
         }
     }
 
-    /// The envelope of a message to member `to`.
+    /// The header of a raft message to the member `to`. It names the group, the sender and the receiver.
     pub(crate) fn envelope(&self, to: u64) -> pb::Envelope {
         pb::Envelope { cluster: self.get().unwrap_or_default().to_owned(), from: self.node, to }
     }
 
-    /// Checks that a message is addressed to this member's number.
+    /// Checks that a raft message is addressed to this member's node id. The group name is not checked.
     pub(crate) fn check_node(&self, envelope: Option<pb::Envelope>) -> Result<pb::Envelope, Misdirected> {
         let envelope = envelope.ok_or(Misdirected::NoEnvelope)?;
         if envelope.to != self.node {

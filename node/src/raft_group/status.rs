@@ -2,12 +2,13 @@
 
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
+use roadstead_proto::limits::NODE_CALL_TIMEOUT;
 use roadstead_proto::wire::Record;
 use roadstead_rpc::pb::admin::v1 as pb;
 use roadstead_rpc::pb::admin::v1::admin_client::AdminClient;
 use tokio::time::timeout;
 
-use crate::membership::{PEER_TIMEOUT, remote_error};
+use crate::membership::remote_error;
 use crate::{Node, Role, Status};
 
 fn role(role: Role) -> pb::NodeRole {
@@ -22,7 +23,7 @@ fn role(role: Role) -> pb::NodeRole {
 }
 
 impl Node {
-    /// The status of this member, and of the gateways if it leads.
+    /// The status of this raft member. On the leader, it also includes the status of all gateways.
     pub(crate) async fn own_status(&self) -> pb::StatusResponse {
         let status = self.status();
         let own = pb::NodeStatus {
@@ -49,7 +50,7 @@ impl Node {
         }
     }
 
-    /// What keeps this member from working. Empty if nothing does.
+    /// A message for the operator if this member has a full disk or slow connections to other voters. Empty otherwise.
     fn problem(&self, status: &Status) -> String {
         if status.is_disk_full {
             return "its disk is full: free some space".to_owned();
@@ -89,7 +90,8 @@ impl Node {
         }
         for status in &mut all.nodes {
             status.voter = membership.voter_ids().any(|voter| voter == status.node);
-            // The address that the group uses, which may differ from the one that the member reports.
+            // Shows the address from the raft membership, which the other members connect to. It may differ from the
+            // address that the member reports itself.
             if let Some(member) = membership.get_node(&status.node) {
                 status.address.clone_from(&member.addr);
             }
@@ -105,10 +107,10 @@ impl Node {
             .channel(address, roadstead_rpc::ProcessRole::Node)
             .map_err(|error| error.to_string())?;
         let mut client = AdminClient::new(channel);
-        match timeout(PEER_TIMEOUT, client.status(pb::StatusRequest { local: true })).await {
+        match timeout(NODE_CALL_TIMEOUT, client.status(pb::StatusRequest { local: true })).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(remote_error(&status)),
-            Err(_) => Err(format!("no answer within {PEER_TIMEOUT:?}")),
+            Err(_) => Err(format!("no answer within {NODE_CALL_TIMEOUT:?}")),
         }
     }
 }

@@ -13,21 +13,21 @@ use roadstead_rpc::pb::raft::v1 as pb;
 use tokio::sync::oneshot;
 
 use super::full_disk::Disk;
-use super::keys::{FACTS, FORMAT, PART_SUFFIX};
+use super::layout::{FACTS, FORMAT, PART_SUFFIX};
 
 /// Converts any failure of the store to the `io::Error` that openraft expects. The cause stays in the error chain.
 pub(crate) fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::other(error)
 }
 
-/// The error for data that this version does not write.
+/// The error for invalid data in a file: content that this version never writes.
 pub(crate) fn damaged(message: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message.into())
 }
 
 /// Calls `open`, and adds the path of the file to any error. redb reports some damage by a panic, which is caught here.
 pub(crate) fn with_path<T>(path: &Path, open: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-    // Unwind safe: the state that a panic leaves is dropped and not used again.
+    // `AssertUnwindSafe` is sound here, because whatever `open` has built is dropped after a panic and never used.
     let opened = std::panic::catch_unwind(std::panic::AssertUnwindSafe(open));
     match opened {
         Ok(Ok(value)) => Ok(value),
@@ -82,7 +82,8 @@ pub(crate) fn sweep_parts(directory: &Path) -> io::Result<()> {
 /// An open database that signals when its last user drops it and it is closed.
 pub(crate) struct OpenDatabase {
     database: Database,
-    /// Declared after the database, so that it is dropped after it.
+    /// Dropping this sender signals that the database is closed. It is declared after `database`, so that it is dropped
+    /// after it.
     _closed: oneshot::Sender<()>,
 }
 

@@ -27,14 +27,14 @@ use redb::{BackendError, Builder, Database, DatabaseError, StorageBackend};
 use tokio::sync::watch;
 
 use super::file_access::{FileAccess, PlainFiles};
-use super::keys::STATE_CACHE_BYTES;
+use super::layout::STATE_CACHE_BYTES;
 
 /// Pause between two attempts to write to a full disk.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// Most bytes that one file keeps in memory. Above it, the write itself waits, and reads of the file may wait too. redb
-/// buffers at most half of its cache in a transaction, so that only a snapshot that is being installed gets there, and
-/// nothing reads its file yet.
+/// The most bytes of writes that one database file buffers in memory while the disk is full. Beyond this, a write waits
+/// for space, which may block reads of the file too. Only the installation of a snapshot reaches the limit, and nothing
+/// reads that new file yet. An ordinary transaction stays below it, because redb buffers at most half of its cache.
 const DELAYED_BYTES_MAX: usize = STATE_CACHE_BYTES;
 
 /// Whether the error means that there is no space left.
@@ -48,11 +48,11 @@ pub(crate) struct Disk {
     /// Number of files with changes that do not fit on the disk.
     full_files: watch::Sender<usize>,
     may_wait: Mutex<bool>,
-    /// Notified when syncs may not wait any more.
+    /// Notified when waiting for disk space is no longer allowed, so that blocked syncs fail instead.
     waits_ended: Condvar,
 }
 
-/// Syncs wait for space until this is dropped.
+/// While this value exists, a sync on a full disk waits for space instead of failing.
 pub(crate) struct WaitPermit(Arc<Disk>);
 
 impl Drop for WaitPermit {
@@ -68,7 +68,7 @@ impl Disk {
         Arc::new(Self { file_access, full_files: watch::Sender::new(0), may_wait, waits_ended: Condvar::new() })
     }
 
-    /// For databases outside a running member.
+    /// A disk with direct file access, for databases that are opened outside a running member, as in a restore.
     pub(crate) fn plain() -> Arc<Self> {
         Self::new(Arc::new(PlainFiles))
     }
@@ -89,24 +89,24 @@ impl Disk {
         builder.create_with_backend(DatabaseFile { file, path, disk, has_delayed, delayed, is_extended })
     }
 
-    /// Lets syncs wait for space. Without the permit they fail if the disk is full.
+    /// Lets syncs wait for space on a full disk, until the returned guard is dropped. Otherwise they fail.
     pub(crate) fn allow_waits(self: &Arc<Self>) -> WaitPermit {
         *self.may_wait.lock() = true;
         WaitPermit(Arc::clone(self))
     }
 
-    /// Whether a database has changes that do not fit.
+    /// Whether the disk is full: a database has changes that do not fit on it.
     pub(crate) fn is_full(&self) -> bool {
         *self.full_files.borrow() > 0
     }
 
-    /// Returns once a database has changes that do not fit.
+    /// Waits until the disk is full, so that a database has changes that do not fit on it.
     pub(crate) async fn wait_until_full(&self) {
         // This cannot fail: `self` owns the sender.
         drop(self.full_files.subscribe().wait_for(|files| *files > 0).await);
     }
 
-    /// Repeats `write` until there is space for it. Returns the error of a full disk only if waits are not allowed.
+    /// Repeats `write` until there is space for it. Returns the error of a full disk only if no `WaitPermit` exists.
     fn retry_while_full(&self, path: &Path, mut write: impl FnMut() -> io::Result<()>) -> io::Result<()> {
         let mut was_full = false;
         loop {
@@ -130,7 +130,7 @@ impl Disk {
         }
     }
 
-    /// Waits before the next attempt. Returns whether there may be one.
+    /// Waits before the next attempt to write. Returns `false` if waiting for space is no longer allowed.
     fn pause(&self) -> bool {
         let mut may_wait = self.may_wait.lock();
         self.waits_ended.wait_while_for(&mut may_wait, |may_wait| *may_wait, RETRY_PAUSE);
@@ -139,7 +139,7 @@ impl Disk {
 
     fn record_full(&self, path: &Path, error: &io::Error) {
         self.full_files.send_modify(|files| *files += 1);
-        // Without a permit the caller reports the error.
+        // Logged only if the write waits for space. Otherwise it fails, and the caller reports the error.
         if *self.may_wait.lock() && *self.full_files.borrow() == 1 {
             tracing::error!(
                 file = %path.display(), %error,
@@ -156,13 +156,13 @@ impl Disk {
     }
 }
 
-/// A change of a file that did not fit, or that came after one.
+/// A change of a file that is kept in memory, because the disk had no space for it or for an earlier change.
 enum Change {
     Length(u64),
     Write(u64, Vec<u8>),
 }
 
-/// The delayed changes of a file, in order.
+/// The changes of a file that are buffered in memory while the disk is full, in order.
 #[derive(Default)]
 struct Delayed {
     changes: VecDeque<Change>,
@@ -177,14 +177,15 @@ impl Delayed {
         self.changes.push_back(change);
     }
 
-    /// Writes all changes, or as many as fit.
+    /// Writes the buffered changes to `file` in order. If the disk is still full, returns the error and keeps the rest.
     fn write_to(&mut self, file: &dyn StorageBackend) -> io::Result<()> {
         while let Some(change) = self.changes.front() {
             match change {
                 Change::Length(length) => {
                     file.set_len(*length)?;
-                    // redb's header, which may follow, contains the length. After a crash the file must not be shorter. The
-                    // error loses its kind, because a failed sync must not be repeated: see `DatabaseFile::sync_data`.
+                    // The new length is synced first: a later write may be redb's header, which contains the length,
+                    // and after a crash the file must not be shorter than that. The error kind is dropped so that the
+                    // caller does not retry, because a failed sync must not be repeated: see `DatabaseFile::sync_data`.
                     file.sync_data().map_err(io::Error::other)?;
                 }
                 Change::Write(offset, bytes) => {
@@ -197,7 +198,7 @@ impl Delayed {
         Ok(())
     }
 
-    /// Applies the changes to `out`, the content of the file at `offset`.
+    /// Overlays the buffered changes on `out`, which holds the bytes that were read from the file at `offset`.
     fn apply_to(&self, offset: u64, out: &mut [u8]) {
         let length = out.len();
         let distance = |from: u64, to: u64| usize::try_from(to.saturating_sub(from)).unwrap_or(usize::MAX);
@@ -215,12 +216,14 @@ impl Delayed {
     }
 }
 
-/// The file of a database. On a full disk its writes succeed, and its syncs wait.
+/// The file of a redb database, wrapped to survive a full disk. Writes that do not fit are buffered in memory, and the
+/// next sync waits until they do.
 struct DatabaseFile {
     file: Box<dyn StorageBackend>,
     path: PathBuf,
     disk: Arc<Disk>,
-    /// Whether there are delayed changes. Otherwise reads and writes do not take the lock.
+    /// Whether `delayed` holds changes that are buffered because the disk was full. If not, reads and writes skip its
+    /// lock.
     has_delayed: AtomicBool,
     delayed: Mutex<Delayed>,
     /// Whether the last change extended the file.
@@ -228,7 +231,8 @@ struct DatabaseFile {
 }
 
 impl DatabaseFile {
-    /// Makes a change by `write`, or delays it.
+    /// Changes the file by calling `write`. If the disk is full, or earlier changes are still delayed, keeps `change`
+    /// in memory instead.
     fn change(
         &self,
         write: impl FnOnce(&dyn StorageBackend) -> io::Result<()>,
@@ -278,7 +282,7 @@ impl StorageBackend for DatabaseFile {
             return self.file.read(offset, out);
         }
         let delayed = self.delayed.lock();
-        // The file on disk may end earlier than redb expects.
+        // A change that extends the file may still be buffered, so the file on disk may be shorter than redb expects.
         let on_disk = usize::try_from(self.file.len()?.saturating_sub(offset)).unwrap_or(usize::MAX).min(out.len());
         self.file.read(offset, &mut out[..on_disk])?;
         out[on_disk..].fill(0);
@@ -297,12 +301,14 @@ impl StorageBackend for DatabaseFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        // redb extends a file and syncs it at once, under a lock that reads need. This sync only puts the new length before
-        // later writes, which `Delayed::write_to` does too, so it does not wait.
+        // A sync normally writes the buffered changes first, and waits for disk space. The sync right after redb has
+        // extended the file is an exception, because redb then holds a lock that reads need. That sync only has to
+        // order the new length before later writes, which `Delayed::write_to` does too.
         if !self.is_extended.swap(false, Ordering::AcqRel) {
             self.disk.retry_while_full(&self.path, || self.write_delayed())?;
         }
-        // Not repeated if it fails, even for lack of space: the system may have dropped what it could not write.
+        // A failed sync is never repeated, even if it failed for lack of space: the kernel may have dropped the pages
+        // that it could not write.
         self.file.sync_data()
     }
 

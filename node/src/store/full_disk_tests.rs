@@ -45,7 +45,9 @@ fn a_commit_waits_for_space_and_reads_go_on() {
 
     full_disk.set_full(true);
     // More than the file has room for, and more than redb buffers.
-    (1..=40).for_each(|index| write(&state, index, 1 << 20).expect("it does not sync"));
+    for index in 1..=40 {
+        write(&state, index, 1 << 20).expect("it does not sync");
+    }
     assert_eq!(rows(&state), 41, "the file was extended, and reads see what is not on disk");
     thread::scope(|scope| {
         // Dropped if an assertion fails, so that the commit ends.
@@ -143,7 +145,7 @@ proptest! {
         }
         full_disk.set_full(false);
         // The first sync after an extension does not write.
-        (0..2).for_each(|_| file.sync_data().expect("there is space"));
+        for _ in 0..2 { file.sync_data().expect("there is space"); }
         let mut content = vec![1; expected.len()];
         file.file.read(0, &mut content).expect("a read");
         prop_assert_eq!(content, expected);

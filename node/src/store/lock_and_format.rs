@@ -9,7 +9,7 @@ use roadstead_proto::format_version::{FORMAT_VERSION, OtherFormat};
 use roadstead_rpc::pb::raft::v1 as pb;
 
 use super::files::{failed, part_of, replace};
-use super::keys::{LOCK_FILE, MARKER_FILE};
+use super::layout::{LOCK_FILE, MARKER_FILE};
 
 /// Held while the process uses the directory. The operating system releases it with the process, so that a crash leaves
 /// no stale lock.
@@ -18,7 +18,8 @@ pub(crate) struct DirectoryLock(File);
 
 impl Drop for DirectoryLock {
     fn drop(&mut self) {
-        // Closing is not enough: a child process that is just being started has a copy of the descriptor.
+        // Closing the file does not always release the lock: a child process that is just being started has a copy of
+        // the descriptor.
         drop(self.0.unlock());
     }
 }
@@ -33,18 +34,20 @@ pub(crate) fn lock(directory: &Path) -> io::Result<Option<DirectoryLock>> {
     }
 }
 
-/// The owner of a data directory.
+/// The content of the marker file, which names the raft member that owns a data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Marker {
     /// The name of the group. Empty while the member waits to join one.
     pub(crate) cluster: String,
-    /// The number of the member.
+    /// The node id of the member that owns the directory.
     pub(crate) node: u64,
-    /// The log index of the last membership before the member was added. In earlier ones, its number stands for another member.
+    /// The log index of the last raft membership before this member was added. If this member's node id appears in that
+    /// membership or an earlier one, it belongs to a former member with the same id.
     pub(crate) joined_after: u64,
 }
 
-/// Reads the marker. Returns `None` if the directory was never completely set up.
+/// Reads the marker file, which names the owner of a data directory. Returns `None` if the directory was never
+/// completely set up.
 pub(crate) fn read(directory: &Path) -> io::Result<Option<Marker>> {
     let path = directory.join(MARKER_FILE);
     let bytes = match fs::read(&path) {
@@ -57,8 +60,8 @@ pub(crate) fn read(directory: &Path) -> io::Result<Option<Marker>> {
     Ok(Some(Marker { cluster: marker.cluster, node: marker.node, joined_after: marker.joined_after }))
 }
 
-/// Writes the marker, durably. This is the last step of setting up a directory: if the marker exists, the databases
-/// exist too.
+/// Durably writes the marker file, which names the owner of a data directory. This is the last step of setting up a
+/// directory: if the marker exists, the databases exist too.
 pub(crate) fn write(directory: &Path, marker: &Marker) -> io::Result<()> {
     let path = directory.join(MARKER_FILE);
     let part = part_of(&path);

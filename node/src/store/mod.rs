@@ -5,7 +5,7 @@
 pub(crate) mod file_access;
 pub(crate) mod files;
 pub(crate) mod full_disk;
-pub(crate) mod keys;
+pub(crate) mod layout;
 pub(crate) mod lock_and_format;
 pub(crate) mod rows;
 pub(crate) mod state;

@@ -1,4 +1,4 @@
-//! The state machine's rows over a transaction of the state file.
+//! Gives the state machine access to its tables through a redb transaction of the state file.
 
 use std::ops::Bound;
 
@@ -22,60 +22,34 @@ fn full_key(table: Table, key: &[u8]) -> Vec<u8> {
     [&table.id().to_be_bytes()[..], key].concat()
 }
 
-fn get(
-    rows: &impl ReadableTable<&'static [u8], &'static [u8]>,
-    table: Table,
-    key: &[u8],
-) -> Result<Option<Vec<u8>>, RowsError> {
-    let value = rows.get(full_key(table, key).as_slice()).map_err(RowsError::new)?;
-    Ok(value.map(|value| value.value().to_vec()))
-}
+/// The rows in the redb table `T`.
+pub(crate) struct TableRows<T>(pub(super) T);
 
-fn scan(
-    rows: &impl ReadableTable<&'static [u8], &'static [u8]>,
-    table: Table,
-    prefix: &[u8],
-    after: Option<&[u8]>,
-    limit: usize,
-) -> Result<Vec<Row>, RowsError> {
-    let prefix = full_key(table, prefix);
-    let after = after.map(|after| full_key(table, after));
-    let start = match &after {
-        Some(after) if *after >= prefix => Bound::Excluded(after.as_slice()),
-        _ => Bound::Included(prefix.as_slice()),
-    };
-    let mut result = Vec::new();
-    for row in rows.range::<&[u8]>((start, Bound::Unbounded)).map_err(RowsError::new)?.take(limit) {
-        let (key, value) = row.map_err(RowsError::new)?;
-        if !key.value().starts_with(&prefix) {
-            break;
+pub(crate) type ReadRows = TableRows<redb::ReadOnlyTable<&'static [u8], &'static [u8]>>;
+pub(crate) type WriteRows<'txn> = TableRows<WritableTable<'txn, &'static [u8], &'static [u8]>>;
+
+impl<T: ReadableTable<&'static [u8], &'static [u8]>> Rows for TableRows<T> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
+        let value = self.0.get(full_key(table, key).as_slice()).map_err(RowsError::new)?;
+        Ok(value.map(|value| value.value().to_vec()))
+    }
+
+    fn scan(&self, table: Table, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, RowsError> {
+        let prefix = full_key(table, prefix);
+        let after = after.map(|after| full_key(table, after));
+        let start = match &after {
+            Some(after) if *after >= prefix => Bound::Excluded(after.as_slice()),
+            _ => Bound::Included(prefix.as_slice()),
+        };
+        let mut result = Vec::new();
+        for row in self.0.range::<&[u8]>((start, Bound::Unbounded)).map_err(RowsError::new)?.take(limit) {
+            let (key, value) = row.map_err(RowsError::new)?;
+            if !key.value().starts_with(&prefix) {
+                break;
+            }
+            result.push((key.value()[TABLE_ID_BYTES..].to_vec(), value.value().to_vec()));
         }
-        result.push((key.value()[TABLE_ID_BYTES..].to_vec(), value.value().to_vec()));
-    }
-    Ok(result)
-}
-
-pub(crate) struct ReadRows(pub(super) redb::ReadOnlyTable<&'static [u8], &'static [u8]>);
-
-impl Rows for ReadRows {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
-        get(&self.0, table, key)
-    }
-
-    fn scan(&self, table: Table, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, RowsError> {
-        scan(&self.0, table, prefix, after, limit)
-    }
-}
-
-pub(crate) struct WriteRows<'txn>(pub(super) WritableTable<'txn, &'static [u8], &'static [u8]>);
-
-impl Rows for WriteRows<'_> {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
-        get(&self.0, table, key)
-    }
-
-    fn scan(&self, table: Table, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, RowsError> {
-        scan(&self.0, table, prefix, after, limit)
+        Ok(result)
     }
 }
 

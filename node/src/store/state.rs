@@ -2,7 +2,8 @@
 //!
 //! Apply commits **without** fsync ([`redb::Durability::None`]): the log already holds every entry durably, so after a
 //! crash they are only applied again. A crash leaves the state of the last *checkpoint*, a commit with fsync. Two
-//! operations require one: a snapshot is offered, and the log is purged, only up to an index that a checkpoint covers.
+//! operations require a checkpoint: a snapshot is offered, and the log is purged, only up to an index that a checkpoint
+//! covers.
 //!
 //! Checkpoints also save redb's allocator state ("quick repair"). This costs a second fsync, but makes the time to open
 //! the file after a crash independent of its size. Without it redb scans the whole file three times.
@@ -20,10 +21,10 @@ use roadstead_rpc::pb::raft::v1 as pb;
 
 use super::files::{Closed, OpenDatabase, failed, open_database, part_of, replace};
 use super::full_disk::Disk;
-use super::keys::{APPLIED, FACTS, MEMBERSHIP, ROWS, STATE_CACHE_BYTES, STATE_FILE};
-use super::rows::{ReadRows, WriteRows};
+use super::layout::{APPLIED, FACTS, MEMBERSHIP, ROWS, STATE_CACHE_BYTES, STATE_FILE};
+use super::rows::{ReadRows, TableRows, WriteRows};
 
-/// The log position and the membership that the rows reflect.
+/// How far the raft log has been applied to the state file, and the raft membership at that point.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct AppliedState {
     /// The last entry that is applied to the rows.
@@ -53,11 +54,12 @@ pub(crate) struct StateFile {
     disk: Arc<Disk>,
     /// Replaced when a snapshot is installed. In-flight readers keep using the old database until they finish.
     current: RwLock<Option<CurrentDatabase>>,
-    /// Held by a checkpoint or a replacement. Otherwise a checkpoint of the old file could count for the new one.
+    /// Held during a sync of the state file, and while a snapshot replaces that file. Otherwise a sync of the old file
+    /// could update `durable` for the new one.
     maintenance: Mutex<()>,
-    /// Entries below this index survive a crash.
+    /// The effects of the raft log entries below this index are synced to the state file, and survive a crash.
     durable: AtomicU64,
-    /// Entries below this index are applied.
+    /// The raft log entries below this index are applied to the state file.
     applied: AtomicU64,
 }
 
@@ -91,12 +93,12 @@ impl StateFile {
     pub(crate) fn read(&self) -> io::Result<View> {
         let database = self.database()?;
         let transaction = database.begin_read().map_err(failed)?;
-        let rows = ReadRows(transaction.open_table(ROWS).map_err(failed)?);
+        let rows = TableRows(transaction.open_table(ROWS).map_err(failed)?);
         Ok(View { rows, transaction, _database: database })
     }
 
-    /// Changes the rows and the applied state in one transaction. It is visible at once and durable with the next
-    /// checkpoint.
+    /// Runs `change` in one transaction, together with the update of the applied log index. The result is visible at
+    /// once, but durable only after the next call of `checkpoint`.
     pub(crate) fn write<T>(
         &self,
         change: impl FnOnce(&mut WriteRows<'_>) -> io::Result<(T, AppliedState)>,
@@ -104,7 +106,7 @@ impl StateFile {
         let database = self.database()?;
         let mut write = database.begin_write().map_err(failed)?;
         write.set_durability(Durability::None).map_err(failed)?;
-        let mut rows = WriteRows(write.open_table(ROWS).map_err(failed)?);
+        let mut rows = TableRows(write.open_table(ROWS).map_err(failed)?);
         let (result, applied_state) = change(&mut rows)?;
         drop(rows);
         put_applied_state(&write, &applied_state)?;
@@ -113,7 +115,8 @@ impl StateFile {
         Ok(result)
     }
 
-    /// Makes everything applied so far durable. Blocks apply meanwhile, but not reads.
+    /// Syncs the state file, so that all applied log entries are durable. Applying further entries is blocked
+    /// meanwhile, but reads are not.
     pub(crate) fn checkpoint(&self) -> io::Result<()> {
         let _maintenance = self.maintenance.lock();
         if self.unsynced() == 0 {
@@ -121,7 +124,8 @@ impl StateFile {
         }
         let mut write = self.database()?.begin_write().map_err(failed)?;
         write.set_quick_repair(true);
-        // Read inside the transaction, so that no apply runs between this index and the commit that covers it.
+        // The applied log index is read inside the write transaction, so that it is exactly the index that this commit
+        // makes durable.
         let covered = {
             let facts = write.open_table(FACTS).map_err(failed)?;
             count(applied(&facts)?.as_ref())
@@ -158,7 +162,7 @@ impl StateFile {
         let new = open(&self.disk, &part)?;
         let mut write = new.database.begin_write().map_err(failed)?;
         write.set_quick_repair(true);
-        let mut rows = WriteRows(write.open_table(ROWS).map_err(failed)?);
+        let mut rows = TableRows(write.open_table(ROWS).map_err(failed)?);
         let applied_state = fill(&mut rows)?;
         drop(rows);
         put_applied_state(&write, &applied_state)?;
@@ -173,7 +177,7 @@ impl StateFile {
     }
 }
 
-/// The rows at one moment. Keeps its database open, even after it was replaced.
+/// A point-in-time view of the metadata. It keeps its database open, even after a snapshot has replaced the state file.
 pub(crate) struct View {
     rows: ReadRows,
     transaction: ReadTransaction,
@@ -185,7 +189,7 @@ impl View {
         &self.rows
     }
 
-    /// The applied index and the membership at that moment.
+    /// The last applied log index and the raft membership, as of the time when this view was opened.
     pub(crate) fn applied_state(&self) -> io::Result<AppliedState> {
         applied_state(&self.transaction)
     }
@@ -195,7 +199,7 @@ impl View {
         applied(&self.transaction.open_table(FACTS).map_err(failed)?)
     }
 
-    /// Visits every row in key order, with its whole key.
+    /// Visits every row in key order. The keys include the table id as a prefix.
     pub(crate) fn for_each(&self, mut visit: impl FnMut(&[u8], &[u8]) -> io::Result<()>) -> io::Result<()> {
         self.for_each_after(None, |key, value| visit(key, value).map(|()| true)).map(drop)
     }
@@ -218,7 +222,7 @@ impl View {
 }
 
 impl WriteRows<'_> {
-    /// Writes a row by its whole key, as passed by [`View::for_each`].
+    /// Writes a row whose key already includes the table id, like the keys that [`View::for_each`] passes.
     pub(crate) fn put_whole(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         self.0.insert(key, value).map_err(failed)?;
         Ok(())

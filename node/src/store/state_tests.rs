@@ -40,7 +40,9 @@ fn applied_rows_are_visible_at_once_and_durable_with_the_next_checkpoint() {
     let directory = TempDir::new().expect("a temporary directory");
     let (power, state) = open(&directory);
     let syncs = power.syncs();
-    (0..10).for_each(|index| apply(&state, index));
+    for index in 0..10 {
+        apply(&state, index);
+    }
     assert_eq!(power.syncs(), syncs, "apply does not sync");
     assert_eq!((rows(&state), state.unsynced()), (10, 10));
     state.checkpoint().expect("it syncs");
@@ -71,9 +73,13 @@ fn a_checkpoint_without_changes_does_not_sync() {
 fn opening_after_a_crash_needs_no_repair() {
     let directory = TempDir::new().expect("a temporary directory");
     let (power, state) = open(&directory);
-    (0..100).for_each(|index| apply(&state, index));
+    for index in 0..100 {
+        apply(&state, index);
+    }
     state.checkpoint().expect("it syncs");
-    (100..200).for_each(|index| apply(&state, index));
+    for index in 100..200 {
+        apply(&state, index);
+    }
     crash(&power, state);
     let mut builder = redb::Builder::new();
     // redb calls this before it scans the whole file.

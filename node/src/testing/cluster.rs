@@ -74,9 +74,9 @@ impl Cluster {
     /// Like [`Cluster::start`], with the given compaction and clock.
     pub async fn start_with(root: &Path, size: u64, compaction: Compaction, clock: Arc<dyn Clock>) -> Self {
         let timing = Timing {
-            // Tests run this step explicitly.
+            // Tests call `end_expired_sessions` themselves.
             session_check: Duration::from_secs(3600),
-            // No process listens at these addresses.
+            // Members do not greet each other, because no process listens at their addresses.
             greet_interval: Duration::from_secs(3600),
             ..timing()
         };
@@ -218,7 +218,7 @@ impl Cluster {
     }
 }
 
-/// The address that a member announces.
+/// The address that member `id` announces to the others.
 pub fn address(id: u64) -> String {
     format!("member-{id}:1")
 }
@@ -297,7 +297,9 @@ impl RaftNetworkV2<Types> for Link {
             .collect::<Result<_, _>>()
             .expect("entries decode");
         let append = |peer: Peer| async move {
-            peer.node.upgrade().iter().for_each(|node| node.membership().leadership.record_contact());
+            if let Some(node) = peer.node.upgrade() {
+                node.membership().leadership.record_contact();
+            }
             peer.group.append_entries(rpc).await
         };
         Ok(self.call(&option, append).await?)

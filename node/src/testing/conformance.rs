@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 use roadstead_proto::epoch::Revision;
+use roadstead_proto::metadata::ChangeFeed;
 
 use crate::Compaction;
 use crate::raft::Types;
@@ -17,7 +18,6 @@ use crate::raft::machine::Machine;
 use crate::raft::snapshot::Snapshots;
 use crate::store::full_disk::Disk;
 use crate::store::state::StateFile;
-use crate::watch::Publisher;
 
 /// Runs the suite. Each check uses its own directory below `root`.
 ///
@@ -42,7 +42,7 @@ impl StoreBuilder<Types, LogStore, Machine> for Builder {
         let log = Arc::new(log);
         let compactor = Arc::clone(log.compactor());
         let store = LogStore::new(Arc::clone(&log), Writer::start(log), Arc::clone(&state));
-        let publisher = Arc::new(Publisher::new(Revision(0)));
-        Ok(((), store, Machine::new(state, snapshots, publisher, compactor).expect("a new machine")))
+        let feed = Arc::new(ChangeFeed::new(16, Revision(0)));
+        Ok(((), store, Machine::new(state, snapshots, feed, compactor).expect("a new machine")))
     }
 }

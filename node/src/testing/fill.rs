@@ -78,7 +78,7 @@ pub fn tag_of(registry: &Registry, number: u64) -> TagKey {
     TagKey { registry: registry.id, repository: repository(number / TAGS_PER_REPOSITORY), tag }
 }
 
-/// The stored objects of that many entries, in the order of their digests.
+/// The keys of the objects that `fill` creates for `entries` cache entries, in the order of their digests.
 pub fn objects(entries: u64) -> impl Iterator<Item = ObjectKey> {
     let entries = entries / ENTRIES_PER_IMAGE * ENTRIES_PER_IMAGE;
     (0..entries).map(move |entry| object(entry, entries))
@@ -129,7 +129,7 @@ impl<'a> Images<'a> {
         EntryRef { upstream: self.upstream.id, repository: self.repository_of(entry), reference }
     }
 
-    /// The first entry of an image is its manifest.
+    /// The first entry of each generated image is its manifest, and the others are its blobs.
     fn kind(entry: u64) -> ContentKind {
         if entry.is_multiple_of(ENTRIES_PER_IMAGE) { ContentKind::Manifest } else { ContentKind::Blob }
     }
@@ -158,7 +158,6 @@ impl<'a> Images<'a> {
                 size: 1 << 20,
                 media_type: Self::media_type(entry),
                 kind: Self::kind(entry),
-                sha1: (Self::kind(entry) == ContentKind::Manifest).then_some([7; 20]),
                 created_at: Timestamp(1),
                 create_revision: Revision(1),
                 upstream_epoch: self.upstream.epoch,
@@ -196,9 +195,11 @@ impl<'a> Images<'a> {
             put(Table::DigestOrigins, key, LastUse { at: Timestamp(1) }.encode())?;
         }
         let Upstream { epoch, group, .. } = *self.upstream;
-        let queue = table::group_queue(&self.region, group, false);
+        let queue = table::group_queue(&self.region, group, table::QueueKind::Regular);
         for entry in 0..self.entries() {
-            let (digest, kind, last_used) = (self.digest(entry), Self::kind(entry), Timestamp(1));
+            let digest = self.digest(entry);
+            let kind = Self::kind(entry);
+            let last_used = Timestamp(1);
             let object =
                 StoredObject { size: 1 << 20, kind, last_used, protected_position: None, group, is_unread: false };
             let indexed = Indexed { kind, descriptors: 0, other_group: None };
@@ -207,7 +208,8 @@ impl<'a> Images<'a> {
             put(Table::Objects, table::location_key(&digest, &self.region), object.encode())?;
             put(Table::EvictionOrder, table::eviction_key(&queue, object.position(), kind, &digest), Vec::new())?;
         }
-        let (entries, bytes) = (self.entries(), self.entries() << 20);
+        let entries = self.entries();
+        let bytes = entries << 20;
         let counted = EntryCount { epoch, entries, descriptors: 0, other_groups: BTreeMap::new() };
         put(Table::EntryCounts, table::id_key(id.0).into(), counted.encode())?;
         let usage = StoreUsage { live_objects: entries, live_bytes: bytes, ..StoreUsage::default() };

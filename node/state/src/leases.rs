@@ -1,11 +1,11 @@
-//! Sessions and leases.
+//! Sessions and leases. A session is a gateway's registration in the cluster. A lease is its exclusive right to
+//! download one blob or manifest.
 //!
 //! Invariants: a lease belongs to an existing session. A key has at most one lease. A fencing token is the log index of its
 //! grant, so that tokens strictly increase. A command with an older token changes nothing.
 
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::cache::lease::{AcquireRequest, Acquired, Holder, LeaseKey, SessionId};
-use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::epoch::{Epoch, FencingToken, Revision};
 use roadstead_proto::metadata::fleet::Registration;
 use roadstead_proto::metadata::outcome::Outcome;
@@ -13,7 +13,7 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::row::{Lease, Session};
 use roadstead_proto::wire::Record;
 
-use crate::rows::{RowsError, load, store};
+use crate::rows::{load, store};
 use crate::table::{self, Table, id_key};
 use crate::{ApplyError, Context, read};
 
@@ -33,7 +33,7 @@ pub(super) fn open_session(context: &mut Context<'_>, registration: &Registratio
         version: version.clone(),
         opened_at: context.counters.now,
     };
-    store(context.rows, Table::Sessions, &table::session_key(id), &session)?;
+    store(context.rows, Table::Sessions, &id_key(id.0), &session)?;
     Ok(Outcome::SessionOpened(id))
 }
 
@@ -46,26 +46,26 @@ fn remove_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> Result<(), A
     if ids.is_empty() {
         return Ok(());
     }
-    // There are as many leases as running downloads: few enough to examine each.
+    // A full scan is cheap, because there is only one lease for each running download.
     for (key, value) in context.rows.scan(Table::Leases, &[], None, usize::MAX)? {
-        let lease = Lease::decode(&value).map_err(RowsError::new)?;
+        let lease = Lease::decode(&value)?;
         if ids.contains(&lease.session) {
             context.rows.delete(Table::Leases, &key)?;
         }
     }
     for id in ids {
-        context.rows.delete(Table::Sessions, &table::session_key(*id))?;
+        context.rows.delete(Table::Sessions, &id_key(id.0))?;
     }
     Ok(())
 }
 
 pub(super) fn acquire(context: &mut Context<'_>, request: &AcquireRequest) -> Result<Outcome, ApplyError> {
     let EntryRef { upstream: id, repository, reference } = &request.entry;
-    let upstream: Upstream = load(context.rows, Table::Upstreams, &id_key(id.0))?.ok_or(Refusal::NoUpstream(*id))?;
+    let upstream = context.upstream(*id)?;
     if upstream.epoch != request.upstream_epoch {
         return Err(Refusal::EpochChanged.into());
     }
-    if load::<Session>(context.rows, Table::Sessions, &table::session_key(request.session))?.is_none() {
+    if load::<Session>(context.rows, Table::Sessions, &id_key(request.session.0))?.is_none() {
         return Err(Refusal::NoSession.into());
     }
     if let Some(digest) = reference.digest()
@@ -79,11 +79,12 @@ pub(super) fn acquire(context: &mut Context<'_>, request: &AcquireRequest) -> Re
     if let Some(lease) = load::<Lease>(context.rows, Table::Leases, &key)?
         && lease.session != request.session
     {
-        let holder: Option<Session> = load(context.rows, Table::Sessions, &table::session_key(lease.session))?;
+        let holder: Option<Session> = load(context.rows, Table::Sessions, &id_key(lease.session.0))?;
         let address = holder.map(|session| session.address).unwrap_or_default();
         return Ok(Outcome::Acquired(Acquired::Held(Holder { session: lease.session, token: lease.token, address })));
     }
-    // A session that requests a lease it already holds has lost the response. The lease is granted again, under a new token.
+    // If the requesting gateway already holds this lease, it has lost the response that granted it. The lease is then
+    // granted again, with a new token.
     let token = FencingToken(context.revision.0);
     let lease = Lease { session: request.session, token };
     store(context.rows, Table::Leases, &key, &lease)?;
@@ -98,7 +99,7 @@ pub(super) fn release(context: &mut Context<'_>, key: &LeaseKey, token: FencingT
     Ok(Outcome::Done)
 }
 
-/// Ends the lease. Refused if `token` is not the one in force.
+/// Ends a download lease. Fails if `token` is not the token that was issued to the lease's current holder.
 pub(super) fn end_lease(context: &mut Context<'_>, key: &LeaseKey, token: FencingToken) -> Result<(), ApplyError> {
     let key = table::lease_key(key);
     if !holds(context, &key, token)? {
@@ -112,7 +113,8 @@ fn holds(context: &Context<'_>, key: &[u8], token: FencingToken) -> Result<bool,
     Ok(load::<Lease>(context.rows, Table::Leases, key)?.is_some_and(|lease| lease.token == token))
 }
 
-/// Whether `epoch` was raised after the revision at which the work began. The result of the work is then outdated.
+/// Whether a cache was invalidated after a download began, which makes the download's result outdated. `epoch` is the
+/// raft log index of the last invalidation, and `began` is the log index at the start of the download.
 pub(super) fn was_raised_since(epoch: Epoch, began: Revision) -> bool {
     epoch.0 > began.0
 }

@@ -20,7 +20,7 @@ mod records;
 pub mod rows;
 mod sign_outs;
 mod stored;
-mod sweep;
+mod sweep_expired_rows;
 pub mod table;
 
 use roadstead_proto::configuration::ConfigurationQuota;
@@ -32,12 +32,14 @@ use roadstead_proto::metadata::outcome::{Applied, Change, Changed, Outcome};
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::row::Counters;
 use roadstead_proto::time::CLOCK_TOLERANCE;
-use rows::{RowsError, RowsMut, load, store};
+use roadstead_proto::wire::DecodeError;
+use rows::{InvalidKey, RowsError, RowsMut, load, store};
 use table::Table;
 
 use crate::table::id_key;
 
-/// The rows that a command changes, and the time and revision at which it is applied.
+/// What a command needs while it is applied: the metadata tables, its raft log index (revision), and the counters with
+/// the current time.
 struct Context<'a> {
     rows: &'a mut dyn RowsMut,
     revision: Revision,
@@ -50,7 +52,7 @@ struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Records a change of the configuration at this revision.
+    /// Records that this command has changed the configuration, so that gateways are told to reload it.
     fn configuration_changed(&mut self) {
         self.counters.configuration = self.revision;
         self.changed(Changed::Configuration);
@@ -75,7 +77,7 @@ impl Context<'_> {
     }
 }
 
-/// Either the host's rows failed, or a rule refused the command.
+/// Why a command was not applied: the rows could not be read or written, or the command was refused.
 enum ApplyError {
     Rows(RowsError),
     Refused(Refusal),
@@ -87,22 +89,36 @@ impl From<RowsError> for ApplyError {
     }
 }
 
+impl From<InvalidKey> for ApplyError {
+    fn from(error: InvalidKey) -> Self {
+        Self::Rows(error.into())
+    }
+}
+
+impl From<DecodeError> for ApplyError {
+    fn from(error: DecodeError) -> Self {
+        Self::Rows(error.into())
+    }
+}
+
 impl From<Refusal> for ApplyError {
     fn from(refusal: Refusal) -> Self {
         Self::Refused(refusal)
     }
 }
 
-/// Applies one proposal. `revision` is its log index. Replicas that apply the same proposals in the same order have the same rows.
+/// Applies one proposed command to the metadata. `revision` is its raft log index. Replicas that apply the same
+/// proposals in the same order end up with the same rows.
 ///
-/// A refused command changes nothing except the counters, because each rule decides before it writes.
+/// A refused command changes nothing except the counters, because every command is validated before it writes.
 ///
 /// # Errors
 /// Only if the host's rows fail. The host must then stop, because its state no longer matches the log.
 pub fn apply(rows: &mut dyn RowsMut, proposal: &Proposal, revision: Revision) -> Result<Applied, RowsError> {
     let mut counters: Counters = load(rows, Table::Counters, table::COUNTERS_KEY)?.unwrap_or_default();
-    // The clocks of two leaders differ a little, and the time does not go back for that. It follows a larger step back, because
-    // otherwise a clock that was ahead for a moment would stop the time until then.
+    // The state machine takes its time from the clock of the raft leader. It ignores a small step back, such as the
+    // skew between two leaders, but follows a large one. Otherwise a clock that was far ahead for a moment would freeze
+    // the time until the real time has caught up.
     let is_set_back = counters.now.since(proposal.at) > CLOCK_TOLERANCE;
     counters.now = if is_set_back { proposal.at } else { counters.now.max(proposal.at) };
     let mut context =
@@ -175,14 +191,17 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::DeleteClaimRule(id) => configuration::identity_providers::delete_rule(context, *id),
         Command::PutGitLab { url, rules } => configuration::identity_providers::put_gitlab(context, url, rules),
         Command::DeleteGitLab => configuration::identity_providers::delete_gitlab(context),
-        Command::CreateCleanupPolicy { group, settings } => cache::cleanup_runs::create(context, *group, *settings),
-        Command::UpdateCleanupPolicy(update) => cache::cleanup_runs::update(context, update),
-        Command::DeleteCleanupPolicy(group) => cache::cleanup_runs::delete(context, *group),
-        Command::BeginCleanup { group, keep } => cache::cleanup_runs::begin(context, *group, *keep),
-        Command::DropUnused { group, run, confirmed } => {
-            cache::cleanup_runs::step(context, *group, *run, *confirmed, false)
+        Command::CreateCleanupPolicy { group, settings } => {
+            configuration::cleanup_policies::create(context, *group, *settings)
         }
-        Command::EndCleanup(end) => cache::cleanup_runs::end(context, end),
+        Command::UpdateCleanupPolicy(update) => configuration::cleanup_policies::update(context, update),
+        Command::DeleteCleanupPolicy(group) => configuration::cleanup_policies::delete(context, *group),
+        Command::EvictUnused { region, group, protected, confirmed } => {
+            stored::eviction_and_protection::evict_unused(context, region, *group, protected, *confirmed)
+        }
+        Command::DropUnused { group, upstream, unused_since, after } => {
+            cache::entry_quota::drop_unused(context, *group, *upstream, *unused_since, after.as_deref())
+        }
         Command::OpenSession(registration) => leases::open_session(context, registration),
         Command::EndSessions(ids) => leases::end_sessions(context, ids),
         Command::Acquire(request) => leases::acquire(context, request),
@@ -190,12 +209,12 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::Complete(completion) => cache::entries::complete(context, completion),
         Command::RecordAccess(access) => cache::entries::record_access_by_head(context, access),
         Command::PurgeEntry(entry) => cache::entries::purge(context, entry),
-        Command::EvictObjects(eviction) => stored::eviction::evict(context, eviction),
+        Command::EvictObjects(eviction) => stored::eviction_and_protection::evict(context, eviction),
         Command::RetireObjects { region, objects } => stored::objects::retire_objects(context, region, objects),
         Command::ForgetRetired { region, objects } => stored::objects::forget(context, region, objects),
         Command::RecordRoute(key, route) => cache::entries::record_route(context, key, route),
         Command::DropInvalidated => cache::invalidated_entries::drop_next(context),
-        Command::Sweep(confirmed) => sweep::step(context, *confirmed),
+        Command::Sweep(confirmed) => sweep_expired_rows::step(context, *confirmed),
         Command::RecordUsage { region, touches } => cache::entries::record_usage(context, region, touches),
         Command::RecordStories(stories) => records::stories::record(context, stories),
         Command::RecordStatistics(rows) => records::statistics::record(context, rows),

@@ -59,7 +59,8 @@ impl RowsMut for MemoryRows {
     }
 }
 
-/// Metadata in memory, linearizable by one lock and lost with the process. Sessions never expire by themselves.
+/// An in-memory metadata store for tests. A single lock makes it linearizable. The sessions of gateways never time out
+/// in it.
 pub struct InMemoryMeta {
     clock: Arc<dyn Clock>,
     state: Mutex<(MemoryRows, Revision)>,
@@ -84,7 +85,7 @@ impl InMemoryMeta {
         }
     }
 
-    /// How often a tag or content was looked up.
+    /// The number of queries for a tag or a digest so far. These are the queries that a pull causes.
     pub fn reads_for_pulls(&self) -> u64 {
         self.reads_for_pulls.load(Ordering::SeqCst)
     }
@@ -94,7 +95,7 @@ impl InMemoryMeta {
         self.outage.store(out, Ordering::SeqCst);
     }
 
-    /// Ends the sessions of a gateway, as if its keep-alives had stopped.
+    /// Removes a gateway from the cluster and releases its download leases, as if its keep-alives had stopped.
     ///
     /// # Errors
     /// During an outage.
@@ -163,7 +164,9 @@ impl Leases for InMemoryMeta {
         reports.retain(|session, _| open.iter().any(|(id, _)| id == session));
         let mut merged = MergedSources::default();
         for (at, report) in reports.values() {
-            report.circuits.iter().for_each(|status| merged.add(status, now.since(*at)));
+            for status in &report.circuits {
+                merged.add(status, now.since(*at));
+            }
         }
         let member = |(id, session): (SessionId, Session)| {
             let last = reports.get(&id);

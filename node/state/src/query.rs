@@ -3,13 +3,12 @@
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::metadata::query::{Query, QueryResponse};
 
-use crate::cache::cleanup_preview;
 use crate::records::stories;
 use crate::rows::{Rows, RowsError};
 use crate::table::{self, Table};
 use crate::{read, sign_outs};
 
-/// Runs a query on one state, which is that of `revision`.
+/// Runs a query. `rows` must be a consistent view of the metadata at the raft log index `revision`.
 pub fn run(rows: &dyn Rows, query: &Query, revision: Revision) -> Result<QueryResponse, RowsError> {
     Ok(match query {
         Query::Configuration => QueryResponse::Configuration(read::configuration(rows, revision)?),
@@ -37,6 +36,5 @@ pub fn run(rows: &dyn Rows, query: &Query, revision: Revision) -> Result<QueryRe
             QueryResponse::UnknownObjects(read::unknown_objects(rows, region, objects)?)
         }
         Query::Stories(query) => QueryResponse::Stories(stories::search(rows, query)?),
-        Query::Preview(query) => QueryResponse::Preview(cleanup_preview::preview(rows, query, revision)?),
     })
 }

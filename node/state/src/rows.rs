@@ -1,25 +1,37 @@
-//! The ordered key-value rows that a host provides, and typed access to them.
+//! The ordered key-value tables that the state machine runs on, and typed access to them. The raft node provides them
+//! on disk, and tests in memory.
 
-use roadstead_proto::wire::Record;
+use roadstead_proto::wire::{DecodeError, Record};
 
 use crate::table::Table;
 
 /// A key and its value.
 pub type Row = (Vec<u8>, Vec<u8>);
 
-/// The host could not read or write its rows, or they are damaged.
+/// The rows could not be read or written, or they are damaged.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read or write metadata rows: {0}")]
 pub struct RowsError(#[source] Box<dyn std::error::Error + Send + Sync>);
 
 impl RowsError {
-    /// Wraps an error of the host.
+    /// Wraps an error of the underlying storage.
     pub fn new(source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
         Self(source.into())
     }
+}
 
-    pub(super) fn invalid_key(table: Table) -> Self {
+/// A key does not have the form that its table requires.
+pub(super) struct InvalidKey(pub(super) Table);
+
+impl From<InvalidKey> for RowsError {
+    fn from(InvalidKey(table): InvalidKey) -> Self {
         Self::new(format!("invalid key in table `{}`", table.name()))
+    }
+}
+
+impl From<DecodeError> for RowsError {
+    fn from(error: DecodeError) -> Self {
+        Self::new(error)
     }
 }
 
@@ -55,6 +67,24 @@ pub(super) fn load_all<R: Record>(
         .iter()
         .map(|(_, value)| R::decode(value).map_err(RowsError::new))
         .collect()
+}
+
+/// Scans the rows under `prefix` whose key is greater than `after`, in pages of `size` rows. The last page is shorter,
+/// and may be empty.
+pub(super) fn pages(
+    rows: &(impl Rows + ?Sized),
+    table: Table,
+    prefix: &[u8],
+    mut after: Option<Vec<u8>>,
+    size: usize,
+) -> impl Iterator<Item = Result<Vec<Row>, RowsError>> {
+    let mut has_more = true;
+    std::iter::from_fn(move || {
+        let page = has_more.then(|| rows.scan(table, prefix, after.as_deref(), size))?;
+        after = page.as_ref().ok().and_then(|page| page.get(size - 1)).map(|(key, _)| key.clone());
+        has_more = after.is_some();
+        Some(page)
+    })
 }
 
 pub(super) fn store(

@@ -1,5 +1,5 @@
-//! The sessions of the web interface that were signed out. They are no part of the configuration, which every gateway loads
-//! after each change.
+//! Records the sessions of the web interface that were signed out. They are stored apart from the configuration, so
+//! that a sign-out does not make every gateway reload the configuration.
 
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::time::Timestamp;
@@ -8,7 +8,8 @@ use crate::rows::{Rows, RowsError};
 use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
 
-/// If an owner has this many rows, its sessions before the first one count as signed out too. So that row replaces the older ones.
+/// The most signed-out web sessions that are stored for one token or person. At this limit, every session that expires
+/// before the oldest stored one counts as signed out too, so older rows can be removed.
 const SIGN_OUTS_OF_AN_OWNER_MAX: usize = 32;
 
 fn prefix(owner: &str) -> Vec<u8> {

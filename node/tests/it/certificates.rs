@@ -25,12 +25,12 @@ impl Authority {
         self.identity_for(role, Duration::from_secs(3600))
     }
 
-    /// The same, with a certificate that expires after `lifetime`.
+    /// The identity of a process with this role, whose certificate expires after `lifetime`.
     pub(crate) fn identity_for(&self, role: ProcessRole, lifetime: Duration) -> Identity {
         Identity::new(&self.issue(role, &[self], lifetime)).expect("a valid certificate")
     }
 
-    /// The same for a process that trusts these authorities.
+    /// The certificate and key of a process with this role that trusts `authorities`.
     #[allow(dead_code, reason = "the benchmark includes this file, and has one authority")]
     pub(crate) fn trusting(&self, role: ProcessRole, authorities: &[&Self]) -> IdentityPem {
         self.issue(role, authorities, Duration::from_secs(3600))

@@ -87,7 +87,9 @@ async fn a_damaged_file_is_named_in_the_error() {
         // The header with its magic number, both commit slots, the first pages, the middle, and a truncated end.
         for at in [0, 20, 64, 100, 128, 200, 256, 330, 4096, 4200, 8192, content.len() / 2] {
             let mut damaged = content.clone();
-            damaged[at..].iter_mut().take(32).for_each(|byte| *byte ^= 0x55);
+            for byte in damaged[at..].iter_mut().take(32) {
+                *byte ^= 0x55;
+            }
             fs::write(&file, &damaged).expect("it is damaged");
             refused += u32::from(is_refused(&world.config, name).await);
         }

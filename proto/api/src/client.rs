@@ -1,7 +1,8 @@
 //! The typed client of the management API.
 //!
-//! It builds the URL and the body of a request from its endpoint, follows pages and decodes responses. A [`Transport`] delivers the
-//! request: over HTTP for the command line and the Terraform provider, within the process for the web interface.
+//! It builds the URL and the body of a request from its endpoint, follows pages and decodes responses. A [`Transport`]
+//! delivers the request: over HTTP for the command line and the Terraform provider, within the process for the web
+//! interface.
 
 use std::marker::PhantomData;
 
@@ -11,16 +12,16 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use http_body::Body;
 use http_body_util::BodyExt as _;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+pub use roadstead_proto::limits::PER_PAGE_MAX;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::endpoints::{Arguments, Lines, Operation, Request};
 
-/// The largest page that the server returns.
-pub const PER_PAGE_MAX: usize = roadstead_proto::limits::PER_PAGE_MAX as usize;
 /// Limit for a response body, or for one line of it, in bytes. No response of the API comes close.
 const BODY_MAX: usize = 64 * 1024 * 1024;
-/// Everything but the unreserved characters of RFC 3986. The group `a/b` becomes `a%2Fb`.
+/// The characters that are percent-encoded in a path or query: all but the unreserved ones of RFC 3986. For example,
+/// the group `a/b` becomes `a%2Fb`.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// Delivers requests to a server, and adds the caller's credentials.
@@ -35,12 +36,12 @@ pub trait Transport {
     ) -> impl Future<Output = Result<Response<Self::Body>, Self::Error>> + Send;
 }
 
-/// A request has no usable response.
+/// Why a request to the management API produced no usable response.
 #[derive(Debug)]
 pub enum ResponseError {
     /// The status is not a success. The body is empty if it could not be read.
     Status { status: StatusCode, body: Vec<u8> },
-    /// The response is not one of this API. The text follows "the server answers".
+    /// The response does not have the form of this API. The text completes the sentence "the server answers …".
     Unexpected(String),
     /// The request was not sent, because its URL would be too long.
     UrlTooLong,
@@ -59,7 +60,7 @@ pub struct Page<R> {
 }
 
 impl<R> Page<R> {
-    /// `None` on the last page.
+    /// The number of the next page. `None` on the last page.
     pub fn next(&self) -> Option<usize> {
         self.number("x-next-page")
     }
@@ -69,7 +70,8 @@ impl<R> Page<R> {
         self.number("x-total")
     }
 
-    /// The time before which the audit log was not searched, if the search has ended early.
+    /// For a search of the audit log that has ended early, the oldest time that it covered. Older records were not
+    /// searched.
     pub fn looked_back_to(&self) -> Option<&str> {
         self.headers.get("x-looked-back-to")?.to_str().ok()
     }
@@ -98,7 +100,8 @@ impl<T: Transport> Client<T> {
         loop {
             let all = request.clone();
             let page = self.page(if all.operation.paginated { all.page(number, PER_PAGE_MAX) } else { all }).await?;
-            // A number that does not increase would cause an endless loop.
+            // The next page is followed only if its number is higher, so that a faulty server cannot cause an endless
+            // loop.
             let next = page.next().filter(|next| *next > number);
             entries.extend(page.entries);
             match next {
@@ -111,13 +114,14 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// Starts long work. The server continues it only while its lines are read.
+    /// Calls an endpoint that streams the progress of a long operation as JSON lines. The server continues the
+    /// operation only while the lines are read.
     pub async fn lines<R>(&self, request: Request<Lines<R>>) -> Result<LineReader<T, R>, T::Error> {
         let body = self.send(request.read_as()).await?.into_body();
         Ok(LineReader { body, buffer: Vec::new(), line: PhantomData })
     }
 
-    /// Returns a successful response unread.
+    /// Sends a request, and returns the response without reading its body. A status other than 2xx is an error.
     pub async fn send(&self, request: Request<()>) -> Result<Response<T::Body>, T::Error> {
         let request = encode(&request.operation, &request.arguments)?;
         let response = self.transport.send(request).await?;
@@ -145,7 +149,7 @@ pub struct LineReader<T: Transport, R> {
 }
 
 impl<T: Transport, R: DeserializeOwned> LineReader<T, R> {
-    /// `None` after the last line.
+    /// Reads the next line. `None` after the last one.
     pub async fn next(&mut self) -> Result<Option<R>, T::Error> {
         loop {
             if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {

@@ -1,4 +1,5 @@
-//! The opaque ID of a cache entry. It encodes the upstream, the repository and the reference, so nothing is stored to look it up.
+//! The opaque ID of a cache entry. It encodes the upstream, the repository and the reference, so nothing is stored to
+//! look it up.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

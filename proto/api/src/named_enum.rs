@@ -1,7 +1,7 @@
 //! Enums with one name per value.
 
-/// Declares an enum whose values have the same name in JSON, in files and on the command line. With `from`, it is converted from
-/// and to the enum of the domain.
+/// Declares an enum whose values have the same name in JSON, in files and on the command line. With `from Type`, it
+/// also implements conversions to and from `Type`, an enum with the same variants.
 macro_rules! names {
     (
         $(#[$meta:meta])*

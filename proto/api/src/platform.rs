@@ -1,4 +1,5 @@
-//! The platforms that a warm-up names.
+//! Parses and formats image platforms such as `linux/amd64`, which select the images that are downloaded in advance (a
+//! warm-up).
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,7 +9,7 @@ use std::str::FromStr;
 pub struct Platform {
     pub os: String,
     pub architecture: String,
-    /// `None` for any variant.
+    /// The CPU variant, such as `v7`. `None` matches any variant.
     pub variant: Option<String>,
 }
 
@@ -16,7 +17,7 @@ pub struct Platform {
 #[error("is no platform: write linux/amd64 or linux/arm/v7")]
 pub struct PlatformError;
 
-/// The platform of most fleets.
+/// The default is `linux/amd64`, the most common platform.
 impl Default for Platform {
     fn default() -> Self {
         Self { os: "linux".to_owned(), architecture: "amd64".to_owned(), variant: None }
@@ -43,6 +44,9 @@ impl FromStr for Platform {
 impl fmt::Display for Platform {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.os, self.architecture)?;
-        self.variant.iter().try_for_each(|variant| write!(f, "/{variant}"))
+        if let Some(variant) = &self.variant {
+            write!(f, "/{variant}")?;
+        }
+        Ok(())
     }
 }

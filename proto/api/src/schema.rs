@@ -1,6 +1,7 @@
-//! Reads values by the JSON Schema of their type.
+//! Checks and converts JSON values according to the JSON Schema of their type.
 //!
-//! The types of the API accept unknown keys, because a newer server may send more of them. Requests and files are checked here.
+//! The API's Rust types accept unknown keys, because a newer server may send more fields. This module rejects unknown
+//! keys where they are mistakes: in requests and in files.
 
 use roadstead_proto::configuration::registry::GroupRef;
 use roadstead_proto::text::is_deceptive;
@@ -12,7 +13,8 @@ use serde_json::{Map, Value};
 
 use crate::iso8601;
 
-/// The pattern of a text in one line, such as a name. Control characters could forge log lines.
+/// The regular expression for single-line text, such as a name. It excludes control characters, which could forge log
+/// lines.
 pub(crate) const LINE: &str = r"^[^\x00-\x1f\x7f-\x9f]*$";
 /// The pattern of a group's path or number.
 pub(crate) const GROUP: &str = r"^[A-Za-z0-9_.-]+(/[A-Za-z0-9_.-]+)*$";
@@ -27,11 +29,11 @@ pub enum UnknownKeys {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SchemaError {
     Invalid,
-    /// The path of the key, such as `rules.colour`.
+    /// The value has a key that its type lacks. Holds the path of that key, such as `rules.colour`.
     UnknownKey(String),
 }
 
-/// The schema of a request type, without references.
+/// The JSON Schema of a request type, with all subschemas inlined (no `$ref`).
 pub fn schema_of<T: JsonSchema>() -> Value {
     let settings = SchemaSettings::draft2020_12().for_deserialize().with(|settings| {
         settings.meta_schema = None;
@@ -56,8 +58,8 @@ where
     serde_json::from_value(value).map_err(D::Error::custom)
 }
 
-/// Converts a value to the form that its schema requires. Numbers may be written as text, because forms have only text, and text
-/// as numbers, because scripts are often inexact.
+/// Converts a value to the types that its schema requires. A text is accepted for a number, because HTML forms send
+/// only text. A number is accepted for a text, because scripts often omit the quotes.
 pub fn conform(schema: &Value, value: Value, unknown: UnknownKeys) -> Result<Value, SchemaError> {
     if let Some(alternatives) = ["anyOf", "oneOf"].into_iter().find_map(|key| schema[key].as_array()) {
         let mut error = SchemaError::Invalid;
@@ -124,7 +126,8 @@ fn array(schema: &Value, value: Value, unknown: UnknownKeys) -> Result<Value, Sc
 fn text(schema: &Value, value: Value) -> Option<Value> {
     let text = match value {
         Value::String(text) => text,
-        // A number with a fraction, or beyond 64 bits, has lost its original spelling: 1.50 would become 1.5.
+        // Only integers are accepted as text. Other numbers have lost their spelling in parsing: 1.50 would become
+        // "1.5".
         Value::Number(number) if !number.is_f64() => number.to_string(),
         Value::Bool(truth) => truth.to_string(),
         _ => return None,

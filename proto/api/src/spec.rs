@@ -1,8 +1,9 @@
-//! The specification of a resource: its fields, with their types, texts, defaults and validation.
+//! The specification of a resource: its fields, with their types, descriptions, defaults and validation.
 //!
-//! A specification is the type of the request that creates the resource, such as [`UpstreamSpec`]. The server and the first start
-//! apply it directly. The attributes of the Terraform provider are derived from its [`Field`]s. For an upstream, so are the keys of
-//! `roadstead apply` and `export`, the flags, and the values of the form of the web interface.
+//! A specification is the type of the request that creates the resource, such as [`UpstreamSpec`]. The API server and
+//! the initial set-up apply it directly. The attributes of the Terraform provider are derived from its [`Field`]s. For
+//! an upstream, the fields also define the keys in the files of `roadstead apply` and `roadstead export`, the
+//! command-line flags, and the values of the web form.
 
 use std::fmt::Display;
 use std::sync::LazyLock;
@@ -28,8 +29,9 @@ pub static IDENTITY_PROVIDER: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<I
 pub static CLAIM_RULE: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<ClaimRuleSpec>);
 pub static GITLAB: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<GitLabSpec>);
 
-/// The fields of an upstream that every client treats alike. Clients handle the name, the address and the credentials themselves,
-/// and `cache_validity_hours` is the form that `/api/v4` has of `cache_validity_seconds`.
+/// The fields of an upstream that the command line, files and web forms handle generically. The name, the URL and the
+/// credentials are left out, because each client handles them specially. `cache_validity_hours` is left out, because it
+/// only duplicates `cache_validity_seconds` for `/api/v4`.
 pub fn upstream_settings() -> impl Iterator<Item = &'static Field> {
     let others = ["name", "url", "username", "password", "cache_validity_hours"];
     UPSTREAM.iter().filter(move |field| !others.contains(&field.name.as_str()))
@@ -37,23 +39,24 @@ pub fn upstream_settings() -> impl Iterator<Item = &'static Field> {
 
 /// The settings of a resource.
 pub trait Spec: DeserializeOwned + JsonSchema {
-    /// The required fields, with any valid values.
+    /// A minimal valid specification as JSON: exactly the required fields, with any valid values.
     fn example() -> Value;
 
-    /// Validates the fields, and returns them as the server would report a new resource: normalised, and with all defaults.
+    /// Validates the fields, and returns them as the server would report a new resource: normalised, and with all
+    /// defaults.
     fn stored(&self) -> Result<Value, FieldError>;
 }
 
-/// The value of a field is refused.
+/// A validation error for one field of a request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field} {reason}")]
 pub struct FieldError {
     pub field: &'static str,
-    /// Continues the name of the field, as in `can't be blank`.
+    /// The reason, worded to follow the name of the field, such as `can't be blank`.
     pub reason: String,
 }
 
-/// For `map_err`: blames a field.
+/// Returns a function for `map_err` that turns any error into a `FieldError` of `field`.
 pub(crate) fn invalid<E: Display>(field: &'static str) -> impl Fn(E) -> FieldError {
     move |reason| FieldError { field, reason: reason.to_string() }
 }
@@ -74,13 +77,13 @@ pub fn description(text: &str) -> Result<Option<Description>, FieldError> {
 /// A field of a specification, read from the JSON Schema of its type.
 #[derive(Debug)]
 pub struct Field {
-    /// Its name in the API and in Terraform.
+    /// The name of the field in the API and in Terraform.
     pub name: String,
-    /// Its doc comment, without the sentence about a `default` that is not null.
+    /// The field's doc comment. If `default` is not null, the sentence that begins with "Default:" is removed.
     pub description: String,
     pub kind: FieldKind,
     pub is_required: bool,
-    /// Its value in a new resource if it is left out.
+    /// The value that a new resource gets if the request omits this field.
     pub default: Value,
     stored: fn(&str, &Value) -> Result<Value, String>,
 }
@@ -89,9 +92,10 @@ pub struct Field {
 pub enum FieldKind {
     Bool,
     Number,
-    /// A number whose name ends in `_seconds`. Files and flags have a duration such as `24h`.
+    /// A number of seconds, in a field whose name ends in `_seconds`. Configuration files and command-line flags write
+    /// it as a duration, such as `24h`.
     Seconds,
-    /// The server reports an empty text as null.
+    /// A string. The server reports an empty one as null.
     Text,
     OneOf(Vec<String>),
     Texts,
@@ -101,17 +105,20 @@ pub enum FieldKind {
 }
 
 impl Field {
-    /// Its name in files and, with hyphens, as a flag.
+    /// The field's key in configuration files: its name without the suffix `_seconds`. The command-line flag is this
+    /// key with hyphens.
     pub fn key(&self) -> &str {
         self.name.strip_suffix("_seconds").unwrap_or(&self.name)
     }
 
-    /// Validates a value, and returns it as the server would report it. The error continues the name of the field.
+    /// Validates a value, and returns it as the server would report it. The error text is meant to follow the name of
+    /// the field.
     pub fn stored(&self, value: &Value) -> Result<Value, String> {
         (self.stored)(&self.name, value)
     }
 
-    /// The value of a request that results in a reported one. In a request, null keeps a text and an empty text removes it.
+    /// Converts a value that the server reported to the value that sets it in a request. A null text becomes an empty
+    /// text, because null in a request leaves the field unchanged.
     pub fn requested(&self, reported: &Value) -> Value {
         if reported.is_null() && matches!(self.kind, FieldKind::Text) { "".into() } else { reported.clone() }
     }
@@ -152,7 +159,8 @@ fn properties(schema: &Value) -> Vec<Field> {
         stored: |_, value| Ok(value.clone()),
     };
     let mut fields: Vec<Field> = schema["properties"].as_object().into_iter().flatten().map(field).collect();
-    // `properties` is sorted by name. `required` has every field that is always serialised, in the order of the struct.
+    // Restores the order of declaration. The schema's `properties` are sorted by name, but its `required` list has all
+    // always-serialised fields in the order of the struct.
     let position = |field: &Field| schema["required"].as_array()?.iter().position(|name| *name == field.name);
     fields.sort_by_key(|field| position(field).unwrap_or(usize::MAX));
     fields

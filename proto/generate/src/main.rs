@@ -15,11 +15,12 @@ fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
     collect(Path::new(SCHEMA), &mut files)?;
     files.sort();
     let descriptors = protox::compile(files, [SCHEMA])?;
-    // A package that was removed leaves no file.
+    // The old files are deleted first, so that none remains for a protobuf package that was removed.
     for file in std::fs::read_dir(into)? {
         std::fs::remove_file(file?.path())?;
     }
-    // Bodies of peer streams stay in the buffer they arrived in.
+    // The `bytes` fields of the messages listed below become `Bytes` instead of `Vec<u8>`, so that blob and snapshot
+    // data is not copied out of the receive buffer.
     let mut config = prost_build::Config::new();
     config.bytes([".roadstead.peer.v1", ".roadstead.raft.v1.SnapshotPiece"]);
     // prost does not derive `Eq` for a message with a list of messages.

@@ -1,4 +1,5 @@
-//! A connection between two processes, and when it ends.
+//! A connection between two processes of the cluster. It can be aborted at shutdown, or when a certificate becomes
+//! invalid.
 
 use std::any::Any;
 use std::io;
@@ -19,11 +20,12 @@ impl<T: AsyncRead + AsyncWrite + Any + Send + Unpin> Connection for T {}
 pub struct PeerConnection {
     stream: Box<dyn Connection>,
     certificate: PeerCertificate,
-    /// The connection fails as soon as this future is ready. `None` afterwards.
+    /// The connection fails as soon as this future completes. `None` once it has completed.
     end: Option<BoxFuture<'static, ()>>,
 }
 
-/// The certificate that the other side has proven. `None` in plain text. Part of every request that a server receives.
+/// The verified certificate of the other side, or `None` without TLS. A server finds it in the extensions of every
+/// request.
 #[derive(Debug, Clone)]
 pub struct PeerCertificate(pub(super) Option<CertificateDer<'static>>);
 
@@ -36,7 +38,8 @@ impl PeerConnection {
         Self { stream, certificate: PeerCertificate(certificate), end: Some(Box::pin(end)) }
     }
 
-    /// Checked by reads and writes: HTTP/2 reads nothing while the other side does not accept what was written.
+    /// Returns an error once the `end` future has completed, which aborts the connection. Writes check this as well as
+    /// reads, because HTTP/2 stops reading while its writes are blocked.
     fn check_end(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if self.end.as_mut().is_some_and(|end| end.as_mut().poll(cx).is_pending()) {
             return Ok(());

@@ -27,7 +27,6 @@ pub trait Connect: Send + Sync + 'static {
     }
 }
 
-/// Opens TCP connections.
 #[derive(Debug, Clone)]
 struct Tcp(HttpConnector);
 
@@ -35,7 +34,8 @@ impl Default for Tcp {
     fn default() -> Self {
         let mut connector = HttpConnector::new();
         connector.set_nodelay(true);
-        // Shared by the addresses of a name, so that one without an answer does not take all of it.
+        // The connector divides this timeout among the addresses of a host name, so that one unreachable address does
+        // not use all of it.
         connector.set_connect_timeout(Some(limits::RPC_CONNECT_TIMEOUT));
         Self(connector)
     }
@@ -74,7 +74,7 @@ pub struct Dialer {
 }
 
 struct Channels {
-    /// Its size is limited by the number of nodes and gateways that ever existed.
+    /// Channels are not removed individually. The map is bounded by the number of node and gateway addresses ever used.
     open: HashMap<(String, ProcessRole), Channel>,
     identity: Option<watch::Receiver<Arc<MutualTls>>>,
 }
@@ -84,8 +84,8 @@ impl Channels {
         Arc::new(Mutex::new(Self { open: HashMap::new(), identity: identity.map(Identity::changes) }))
     }
 
-    /// Removes all channels after the certificates were replaced, so that new calls use the new ones. The old connections end with
-    /// their calls in progress, and are not needed any more when the other side stops trusting the old certificate.
+    /// Drops all channels if the certificates were replaced, so that new calls connect with the new certificates. The
+    /// old connections close once their running calls finish.
     fn renew(&mut self) {
         if let Some(identity) = &mut self.identity
             && identity.has_changed().unwrap_or_default()
@@ -108,7 +108,7 @@ impl Dialer {
         Self { channels: Channels::new(identity.as_ref()), identity, connect: Arc::new(Tcp::default()) }
     }
 
-    /// Connects in plain text through `connect`.
+    /// Creates a dialer without TLS that opens its connections with the transport `connect`.
     pub fn through(connect: Arc<dyn Connect>) -> Self {
         Self { identity: None, connect, channels: Channels::new(None) }
     }
@@ -125,8 +125,8 @@ impl Dialer {
         self.identity.as_ref()
     }
 
-    /// The channel to `address` (`host:port`). The server's certificate has to prove `role`. The channel connects with the first
-    /// call, and reconnects after a failure, so an error here always concerns the address.
+    /// The channel to `address` (`host:port`). The server's certificate has to prove `role`. The channel connects with
+    /// the first call, and reconnects after a failure, so an error here always concerns the address.
     ///
     /// # Errors
     /// If the address is invalid.
@@ -150,10 +150,11 @@ impl Dialer {
     }
 
     fn open(&self, address: &str, role: ProcessRole) -> Result<Channel, DialError> {
-        // TLS is below HTTP here, because the certificates can be replaced.
+        // The scheme is `http` even with TLS. The connector below does the handshake instead of tonic, because the
+        // certificates can be replaced at run time.
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| DialError { address: address.to_owned(), reason: error.to_string() })?
-            // One round trip for TCP, and one for TLS.
+            // The timeout is doubled because it covers both the TCP handshake and the TLS handshake.
             .connect_timeout(2 * limits::RPC_CONNECT_TIMEOUT)
             .http2_keep_alive_interval(limits::RPC_PING_EVERY)
             .keep_alive_timeout(limits::RPC_PING_TIMEOUT)

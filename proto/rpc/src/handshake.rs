@@ -1,4 +1,4 @@
-//! The TLS handshakes of a listener. They run beside each other, and never delay a connection that has finished its own.
+//! Runs the TLS handshakes of a listener concurrently, so that a slow handshake never delays another connection.
 
 use std::any::Any;
 use std::io;
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
+use roadstead_proto::limits;
 use tokio::net::TcpStream;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -17,18 +18,17 @@ use crate::unidentified_connections::{self, ClientNetwork};
 
 /// Longest TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause after a connection could not be accepted. The usual cause is a lack of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 struct Handshakes {
     identity: Identity,
     close: CancellationToken,
     running: JoinSet<Option<PeerConnection>>,
-    /// The running ones, and some that have ended, from the oldest to the newest.
+    /// The running handshakes, oldest first. Finished ones stay in the list until `make_room` removes them.
     begun: Vec<(ClientNetwork, AbortHandle)>,
 }
 
-/// The connections that have finished their handshake. Those that fail are dropped; the client reports the reason.
+/// Runs a TLS handshake on each incoming connection, and yields the connections that complete it. A failed handshake is
+/// dropped silently here, because the client reports the reason.
 pub(super) fn accept<IO: Connection>(
     incoming: impl Stream<Item = io::Result<IO>> + Send + 'static,
     identity: Identity,
@@ -48,7 +48,7 @@ pub(super) fn accept<IO: Connection>(
                     Err(error) if is_of_one_connection(&error) => {}
                     Err(_) => {
                         handshakes.make_room(handshakes.running.len());
-                        tokio::time::sleep(ACCEPT_PAUSE).await;
+                        tokio::time::sleep(limits::ACCEPT_PAUSE).await;
                     }
                 },
                 else => return None,
@@ -72,16 +72,19 @@ impl Handshakes {
         self.begun.push((client, handshake));
     }
 
-    /// Ends handshakes until three quarters of `most` run. A quarter at a time, so that a flood does not cause a search for each
-    /// connection.
+    /// Aborts handshakes until at most three quarters of `most` are running. Freeing a quarter at once avoids a search
+    /// for each new connection during a flood.
     fn make_room(&mut self, most: usize) {
         self.begun.retain(|(_, handshake)| !handshake.is_finished());
         let surplus = unidentified_connections::remove_surplus(&mut self.begun, most - most / 4, |(client, _)| *client);
-        surplus.iter().for_each(|(_, handshake)| handshake.abort());
+        for (_, handshake) in &surplus {
+            handshake.abort();
+        }
     }
 }
 
-/// Whether a connection failed before it was accepted. The next one can be accepted at once.
+/// Whether an `accept` error concerns only one connection and not the listener, so that the next one can be accepted
+/// without a pause.
 fn is_of_one_connection(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset};
     matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset)

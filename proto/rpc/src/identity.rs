@@ -8,6 +8,7 @@ use std::{fmt, io};
 use roadstead_proto::certificate_expiry::{expiry, first_expiry};
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::limits;
 use roadstead_proto::time::Timestamp;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::client::{Resumption, WebPkiServerVerifier};
@@ -22,14 +23,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::connection::{Connection, PeerConnection};
 
-/// How often the certificates of an open connection are verified, unless one expires earlier. Needed after a change of the clock.
-const VERIFY_EVERY: Duration = Duration::from_secs(60);
-/// The shortest pause between two verifications. An expired certificate that the verification does not need must not cause a loop.
+/// The shortest pause before the certificate of an open connection is verified again. Without it, a chain that contains
+/// an expired but unneeded certificate would be verified in a busy loop.
 const VERIFY_PAUSE_MIN: Duration = Duration::from_secs(1);
-/// How long calls in progress may take to finish when a server's certificate is no longer valid. New calls use other connections.
-const CALLS_FINISH_WITHIN: Duration = Duration::from_secs(3);
 
-/// The role of a process. Its certificate proves it by a DNS name that stands for the role, independent of the host name.
+/// The role of a process. Its certificate proves it by a DNS name that stands for the role, independent of the host
+/// name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ProcessRole {
     /// A member of the raft group.
@@ -43,7 +42,7 @@ impl ProcessRole {
     /// Every role.
     pub const ALL: [Self; 3] = [Self::Node, Self::Gateway, Self::Admin];
 
-    /// The name in messages.
+    /// The name of the role, as error messages show it.
     pub fn name(self) -> &'static str {
         match self {
             Self::Node => "node",
@@ -107,9 +106,9 @@ pub enum CertificateError {
     Validity,
 }
 
-/// The certificates of a process for mutual TLS. Clones share them. After [`Identity::replace`], new connections use the new
-/// certificates, and the other side of each open connection is verified again: the connection ends if none of the new authorities
-/// has signed its certificate. It also ends when that certificate expires.
+/// The certificates of a process for mutual TLS. Clones share them. After [`Identity::replace`], new connections use
+/// the new certificates, and the other side of each open connection is verified again: the connection ends if none of
+/// the new authorities has signed its certificate. It also ends when that certificate expires.
 #[derive(Clone)]
 pub struct Identity(Arc<watch::Sender<Arc<MutualTls>>>);
 
@@ -135,10 +134,10 @@ impl Identity {
         Ok(Self(Arc::new(watch::Sender::new(Arc::new(MutualTls::new(pem)?)))))
     }
 
-    /// Uses other certificates.
+    /// Replaces the certificates of this process.
     ///
     /// # Errors
-    /// As [`Identity::new`]. The previous certificates stay in use.
+    /// If a text is not PEM, or the key does not belong to the certificate. The previous certificates then stay in use.
     pub fn replace(&self, pem: &IdentityPem) -> Result<(), CertificateError> {
         self.0.send_replace(Arc::new(MutualTls::new(pem)?));
         Ok(())
@@ -154,18 +153,18 @@ impl Identity {
         self.0.borrow().authority_expires_at
     }
 
-    /// When the first of all these certificates expires.
+    /// When the earliest of the process's certificate, its intermediates and the trusted authorities expires.
     pub fn renew_before(&self) -> Timestamp {
         self.authority_expires_at().into_iter().fold(self.expires_at(), Timestamp::min)
     }
 
-    /// Notifies of [`Identity::replace`].
+    /// Returns a receiver that is notified whenever [`Identity::replace`] replaces the certificates.
     pub(super) fn changes(&self) -> watch::Receiver<Arc<MutualTls>> {
         self.0.subscribe()
     }
 
-    /// The server's side of a TLS handshake. The client has to prove that it belongs to the same authority. Cancelling `close` ends
-    /// the connection.
+    /// Runs the server's side of a TLS handshake. The client must present a certificate from a trusted authority of the
+    /// cluster. Cancelling `close` ends the connection.
     pub(super) async fn accept(
         &self,
         stream: Box<dyn Connection>,
@@ -186,7 +185,7 @@ impl Identity {
         Ok(PeerConnection::new(Box::new(stream), certificate, end))
     }
 
-    /// The client's side of a TLS handshake. The server has to prove its role.
+    /// Runs the client's side of a TLS handshake. The server's certificate must be valid for the DNS name of `role`.
     pub(super) async fn connect(&self, stream: Box<dyn Connection>, role: ProcessRole) -> io::Result<PeerConnection> {
         let mut changes = self.changes();
         let config = Arc::clone(&changes.borrow_and_update().client);
@@ -197,18 +196,19 @@ impl Identity {
         let identity = self.clone();
         let end = async move {
             identity.distrusts(peer, changes).await;
-            tokio::time::sleep(CALLS_FINISH_WITHIN).await;
+            tokio::time::sleep(limits::RPC_DRAIN_TIMEOUT).await;
         };
         Ok(PeerConnection::new(Box::new(stream), certificate, end))
     }
 
-    /// Returns when the certificates of `peer` are no longer valid. `self` keeps `changes` open.
+    /// Waits until the certificates of `peer` are no longer valid. The channel `changes` cannot close meanwhile,
+    /// because `self` holds its sender.
     async fn distrusts(&self, peer: Peer, mut changes: watch::Receiver<Arc<MutualTls>>) {
         loop {
             let remaining = peer.expires_at.since(SystemClock.now());
             tokio::select! {
                 _ = changes.changed() => {}
-                () = tokio::time::sleep(remaining.clamp(VERIFY_PAUSE_MIN, VERIFY_EVERY)) => {}
+                () = tokio::time::sleep(remaining.clamp(VERIFY_PAUSE_MIN, limits::CHECK_EVERY)) => {}
             }
             if !peer.is_trusted_by(&changes.borrow_and_update()) {
                 return;
@@ -219,11 +219,12 @@ impl Identity {
 
 /// The other side of an open connection.
 struct Peer {
-    /// Its certificate, followed by the intermediate ones.
+    /// The peer's certificate, followed by the intermediate certificates.
     chain: Vec<CertificateDer<'static>>,
-    /// When the first of them expires.
+    /// When the earliest certificate of `chain` expires.
     expires_at: Timestamp,
-    /// The name that a server has to prove; `None` for a client, whose role is checked for each call.
+    /// If the peer is a server, the DNS name that its certificate must be valid for. `None` if the peer is a client,
+    /// whose role is checked for each call instead.
     server: Option<ServerName<'static>>,
 }
 
@@ -266,7 +267,8 @@ impl MutualTls {
             .with_safe_default_protocol_versions()?
             .with_webpki_verifier(Arc::clone(&servers))
             .with_client_auth_cert(chain, key)?;
-        // A resumed session does not verify certificates again, so it could begin after they have expired.
+        // Session resumption is disabled. A resumed session does not verify certificates again, so it could begin after
+        // they have expired.
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
         client.resumption = Resumption::disabled();
@@ -289,7 +291,7 @@ pub struct CertifiedKey {
     /// The certificate, followed by its intermediate certificates.
     pub chain: Vec<CertificateDer<'static>>,
     pub key: PrivateKeyDer<'static>,
-    /// When the first certificate of the chain expires.
+    /// When the earliest certificate of the chain expires.
     pub expires_at: Timestamp,
 }
 

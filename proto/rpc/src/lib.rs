@@ -3,9 +3,9 @@
 //! Which role may call which service is decided in `roadstead_node::grpc`. The durations of timeouts and pings are in
 //! `roadstead_proto::limits`. Certificates are created by `roadstead tls`, in `cli/src/tls`.
 //!
-//! All connections use mutual TLS. A certificate proves a role, not an address: a client checks that the server is a node, and a
-//! node checks that the client is a gateway. Addresses may therefore change without a new certificate. Without certificates
-//! nothing is checked, which is meant for loopback and tests.
+//! All connections use mutual TLS. A certificate proves a role, not an address: a client checks that the server is a
+//! node, and a node checks that the client is a gateway. Addresses may therefore change without a new certificate.
+//! Without certificates nothing is checked, which is meant for loopback and tests.
 
 mod connection;
 pub mod dial;

@@ -14,8 +14,8 @@ use crate::connection::{Connection, PeerConnection};
 use crate::handshake;
 use crate::identity::Identity;
 
-/// How many calls a client may cancel before a busy server has processed them. If it cancels more, the connection is closed. The
-/// default of 20 is too low: a gateway exceeds it as soon as a node is slow.
+/// How many calls a client may cancel before a busy server has processed them. If it cancels more, the connection is
+/// closed. The default of 20 is too low: a gateway exceeds it as soon as a node is slow.
 const RPC_CANCELLED_CALLS_MAX: usize = 10_000;
 
 /// A server with the common settings. Its connections come from [`accept`].
@@ -28,7 +28,8 @@ pub fn server() -> Server {
         .initial_connection_window_size(limits::RPC_CONNECTION_WINDOW)
 }
 
-/// Serves `routes` until `stop` ends and the running calls have finished. It is not generic, so that the server is compiled only once.
+/// Serves `routes` until the future `stop` completes and the running calls have finished. The function is not generic,
+/// so that the server is compiled only once.
 pub fn serve<'a>(
     routes: Routes,
     incoming: BoxStream<'static, io::Result<PeerConnection>>,
@@ -37,7 +38,8 @@ pub fn serve<'a>(
     Box::pin(server().add_routes(routes).serve_with_incoming_shutdown(incoming, stop))
 }
 
-/// Accepts connections: by mutual TLS if there is an `identity`, otherwise in plain text. Cancelling `close` closes all connections.
+/// Accepts connections: by mutual TLS if there is an `identity`, otherwise in plain text. Cancelling `close` closes all
+/// connections.
 pub fn accept<IO: Connection>(
     incoming: impl Stream<Item = io::Result<IO>> + Send + 'static,
     identity: Option<Identity>,

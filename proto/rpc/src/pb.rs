@@ -3,7 +3,7 @@
 // The generated code refers to the messages of the metadata by this path.
 use roadstead_proto::pb::meta;
 
-/// Calls between gateways: running downloads.
+/// The gRPC service by which a gateway streams a blob that another gateway is downloading.
 pub mod peer {
     /// Version 1.
     pub mod v1 {

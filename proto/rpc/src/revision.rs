@@ -1,8 +1,9 @@
-//! Revisions in the gRPC metadata of calls.
+//! Revisions (raft log indexes) in the gRPC metadata of calls, which make reads monotonic.
 //!
-//! A client talks to several members, each of which may have applied a different revision. Every response contains the revision
-//! that it shows, and every request the latest revision that the client has seen. A member that has not applied that revision
-//! waits a moment, and then returns an error. So a client never reads older metadata than before, whichever member it asks.
+//! A client talks to several raft members, each of which may have applied a different revision. Every response states
+//! the revision that it reflects, and every request states the latest revision that the client has seen. A member that
+//! has not applied that revision waits a moment, and then returns an error. So a client never reads older metadata than
+//! before, whichever member it asks.
 
 use roadstead_proto::epoch::Revision;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
@@ -10,37 +11,41 @@ use tonic::{Code, Status};
 
 use crate::status::ERROR_HEADER;
 
-/// In a request: the lowest revision that the response may show. In a response: the revision that it shows.
+/// The gRPC header that carries a revision (raft log index). In a request, it is the lowest revision that the response
+/// may reflect. In a response, it is the revision that the response reflects.
 pub const REVISION_HEADER: &str = "roadstead-revision";
 
-/// The error kind (see [`ERROR_HEADER`]) of a member that has not reached the requested revision. Nothing was done.
+/// The error kind (see [`ERROR_HEADER`]) that a raft member returns if it has not yet applied the log index that the
+/// request requires. The request was not executed.
 const BEHIND: &str = "behind";
 
-/// Adds a revision to the metadata of a call.
+/// Adds a revision (raft log index) to the gRPC metadata of a call.
 pub fn put_revision(metadata: &mut MetadataMap, revision: Revision) {
     metadata.insert(REVISION_HEADER, AsciiMetadataValue::from(revision.0));
 }
 
-/// The revision in the metadata of a call; zero if there is none.
+/// The revision (raft log index) in the gRPC metadata of a call; zero if there is none.
 pub fn revision_of(metadata: &MetadataMap) -> Revision {
     let text = metadata.get(REVISION_HEADER).and_then(|value| value.to_str().ok());
     Revision(text.and_then(|text| text.parse().ok()).unwrap_or_default())
 }
 
-/// The error of a member that has only applied `applied`, if the request requires the later revision `requested`.
+/// The error of a raft member that has applied its log only up to `applied`, while the request requires the later log
+/// index `requested`.
 pub fn behind(applied: Revision, requested: Revision) -> Status {
     let text = format!("this node is at revision {}, but the request requires revision {}", applied.0, requested.0);
     behind_because(&text)
 }
 
-/// The error of a member that is reachable, but may lack changes.
+/// The error of a raft member that is reachable, but whose copy of the metadata may be out of date. `text` gives the
+/// reason.
 pub fn behind_because(text: &str) -> Status {
     let mut status = Status::new(Code::Unavailable, text);
     status.metadata_mut().insert(ERROR_HEADER, AsciiMetadataValue::from_static(BEHIND));
     status
 }
 
-/// Whether the error means that the member is [`behind`].
+/// Whether the error means that the raft member's copy of the metadata is not recent enough (see [`behind`]).
 pub fn is_behind(status: &Status) -> bool {
     status.metadata().get(ERROR_HEADER).is_some_and(|kind| kind.as_bytes() == BEHIND.as_bytes())
 }

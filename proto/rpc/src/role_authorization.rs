@@ -1,4 +1,4 @@
-//! Which calls the role in a certificate allows.
+//! Authorises gRPC calls by the role (node, gateway or admin) in the client's certificate.
 
 use rustls_pki_types::{DnsName, ServerName};
 use tonic::{Request, Status};
@@ -7,20 +7,20 @@ use webpki::EndEntityCert;
 use crate::connection::PeerCertificate;
 use crate::identity::{Identity, ProcessRole};
 
-/// What a call is for.
+/// The category of a gRPC call, which determines the roles that may make it.
 #[derive(Debug, Clone, Copy)]
 pub enum CallKind {
-    /// Changes of the members.
+    /// Changes of the raft group's membership.
     Administration,
     /// The status of a node.
     Status,
-    /// A snapshot of the metadata. Gateways write the backups.
+    /// Reading a snapshot of the metadata. Gateways may do this, because they write the backups.
     Snapshot,
-    /// Reads, writes and watches of the metadata, sessions and leases.
+    /// Reading, writing and watching the metadata. This includes the liveness sessions and download leases of gateways.
     Metadata,
     /// Replication and elections.
     Raft,
-    /// Following the download of another gateway.
+    /// Streaming a blob from another gateway that is downloading it.
     Download,
 }
 
@@ -43,7 +43,8 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// Checks clients only if this process has an identity. Without one there is no TLS, and nothing to check.
+    /// Creates a guard that checks clients only if this process has TLS certificates (`identity`). Without TLS, there
+    /// is no client certificate to check.
     pub fn of(identity: Option<&Identity>) -> Self {
         Self { requires_certificate: identity.is_some() }
     }

@@ -1,6 +1,6 @@
 //! Spans of gRPC calls, and the trace context in their metadata.
 
-use roadstead_proto::trace::{Span, SpanKind, TRACEPARENT, Trace, TraceContext};
+use roadstead_proto::trace::{ExportWhen, Span, SpanKind, TRACEPARENT, Trace, TraceContext};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
@@ -29,7 +29,7 @@ pub fn trace_of(metadata: &MetadataMap) -> Option<Trace> {
     Trace::of_call(metadata.get(TRACEPARENT)?.to_str().ok()?.parse().ok()?)
 }
 
-/// Answers a call within its trace.
+/// Runs the handler `answer` of a gRPC call, and records a span for it if the caller sent a trace context.
 pub async fn served<T>(
     trace: Option<Trace>,
     method: &'static str,
@@ -37,8 +37,9 @@ pub async fn served<T>(
 ) -> Result<T, Status> {
     let Some(trace) = trace else { return answer.await };
     let result = trace.run(answer).await;
-    // The span of the caller shows a failure, and is kept with its request.
-    let span = described(trace.end(false, || method.to_owned()), method);
+    // A failed call does not force the export of this server span. The caller's own span already shows the failure, and
+    // is exported if the caller's request fails.
+    let span = described(trace.end(ExportWhen::Sampled, || method.to_owned()), method);
     span.end(result.as_ref().err().map(|status| status.code().description()));
     result
 }

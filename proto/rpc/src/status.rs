@@ -1,6 +1,7 @@
-//! Metadata errors as gRPC status, with the kind of error in the call's metadata.
+//! Converts errors of the metadata store to and from gRPC statuses. A gRPC header carries the kind of error.
 //!
-//! A status without that metadata comes from the transport. [`was_sent`] returns whether its call may have been executed.
+//! A status without that header comes from the transport. [`was_sent`] returns whether such a call may have been
+//! executed.
 
 use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::outcome::Outcome;
@@ -9,9 +10,9 @@ use roadstead_proto::wire::Record;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
-/// The kind of error.
+/// The gRPC header that carries the kind of error, such as `not-leader`.
 pub const ERROR_HEADER: &str = "roadstead-error";
-/// The leader's address, `host:port`, in responses of members that are not the leader.
+/// The gRPC header in which a raft member that is not the leader returns the leader's address (`host:port`).
 pub const LEADER_HEADER: &str = "roadstead-leader";
 
 const NOT_LEADER: &str = "not-leader";
@@ -64,7 +65,8 @@ pub fn from_status(status: &Status) -> MetaError {
     }
 }
 
-/// The message of a status with its causes. Messages of the transport are not specific enough without them.
+/// The message of a status, followed by the messages of its source errors. A transport error is not specific enough
+/// without them.
 fn message_with_causes(status: &Status) -> String {
     let mut text = status.message().to_owned();
     let mut cause = std::error::Error::source(status);

@@ -1,8 +1,10 @@
-//! Connections whose clients have not shown yet who they are.
+//! Limits the connections whose clients have not authenticated yet.
 //!
-//! They cost an attacker nothing, so a listener keeps a limited number. A new connection always finds room: the clients that have most
-//! of them lose their oldest ones. Clients and attackers may share one address (NAT, a load balancer). A client that continues at once
-//! with the handshake or the first request is identified before its connection is among the oldest.
+//! Such connections cost an attacker nothing, so a listener keeps only a limited number. A new connection is always
+//! accepted. To make room, the oldest connections of the addresses that have the most are closed.
+//!
+//! Clients and attackers may share one address (NAT, a load balancer). A real client is still safe: it completes its
+//! handshake or first request at once, before its connection is among the oldest.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -10,11 +12,12 @@ use std::sync::LazyLock;
 
 use rustix::process::{Resource, getrlimit};
 
-/// Most connections of unidentified clients. Each takes some 10 KiB of memory. More than the clients of a large fleet that sign in at
-/// the same moment.
+/// The maximum number of connections whose clients have not authenticated yet. Each takes some 10 KiB of memory. The
+/// limit is high enough for a large fleet of clients that all sign in at the same moment.
 const UNIDENTIFIED_MAX: usize = 10_000;
 
-/// A client in limits: an IPv4 address, or the /64 network of an IPv6 address. A host can use any address of its /64.
+/// What counts as one client for rate and connection limits: an IPv4 address, or the /64 network of an IPv6 address. A
+/// host can use any address of its /64.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ClientNetwork(IpAddr);
 
@@ -33,8 +36,8 @@ impl From<IpAddr> for ClientNetwork {
     }
 }
 
-/// How many connections of unidentified clients a listener keeps. They never take more than a quarter of the files that the process
-/// may open, so that the others and the data files have enough.
+/// How many connections of unauthenticated clients a listener keeps. The result is at most a quarter of the process's
+/// limit on open files, so that authenticated connections and data files have enough descriptors.
 pub fn most() -> usize {
     static MOST: LazyLock<usize> = LazyLock::new(|| {
         let files = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok());
@@ -43,7 +46,7 @@ pub fn most() -> usize {
     *MOST
 }
 
-/// Removes connections until `kept` remain, and returns them. `connections` is ordered by age and begins with the oldest.
+/// Removes connections until `kept` remain, and returns the removed ones. `connections` must be ordered oldest first.
 pub fn remove_surplus<T>(connections: &mut Vec<T>, kept: usize, client: impl Fn(&T) -> ClientNetwork) -> Vec<T> {
     let mut newer = HashMap::<_, usize>::new();
     let mut by_surplus: Vec<_> = (0..connections.len())
@@ -54,10 +57,13 @@ pub fn remove_surplus<T>(connections: &mut Vec<T>, kept: usize, client: impl Fn(
             (*newer, position)
         })
         .collect();
-    // Those whose client has most newer ones first, and of these the oldest.
+    // Sorts the connections into the order of removal. A connection comes first if its client has opened the most
+    // connections after it. Ties go to the oldest connection.
     by_surplus.sort_unstable_by(|(newer, position), other| other.0.cmp(newer).then(position.cmp(&other.1)));
     let mut is_surplus = vec![false; connections.len()];
-    by_surplus.iter().take(connections.len().saturating_sub(kept)).for_each(|(_, at)| is_surplus[*at] = true);
+    for (_, at) in by_surplus.iter().take(connections.len().saturating_sub(kept)) {
+        is_surplus[*at] = true;
+    }
     let mut decisions = is_surplus.into_iter();
     connections.extract_if(.., |_| decisions.next().unwrap_or_default()).collect()
 }

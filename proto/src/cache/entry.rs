@@ -1,7 +1,8 @@
-//! Cache entries: tags, content access, and the locations of stored bytes.
+//! The metadata records of cached tags, manifests and blobs.
 //!
-//! Content has two rows: a [`ContentAccess`] for each repository that may serve it, and a [`BlobLocation`] for each region that
-//! stores it. [`FetchedContent`](super::lease::FetchedContent) writes them, and [`ContentView`](crate::metadata::query::ContentView) reads them.
+//! A manifest or blob has two kinds of record. A [`ContentAccess`] says that a repository may serve it, and a
+//! [`BlobLocation`] says where a region stores its bytes. [`FetchedContent`](super::lease::FetchedContent) writes them,
+//! and [`ContentView`](crate::metadata::query::ContentView) reads them.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,8 +16,8 @@ use crate::image::name::{Reference, RepositoryName, Tag};
 use crate::limits;
 use crate::time::Timestamp;
 
-/// First pause before an upstream that did not have a tag is asked for it again, if an upstream with a lower priority has the
-/// tag.
+/// The initial back-off for an upstream that lacks a tag which an upstream with a lower priority has. After this time,
+/// the upstream that lacked the tag is asked again.
 const ABSENCE_MIN: Duration = Duration::from_secs(5);
 
 /// One entry of one upstream's cache: a manifest under a tag, a manifest under a digest, or a blob.
@@ -30,7 +31,8 @@ pub struct EntryRef {
 }
 
 impl EntryRef {
-    /// The path below the upstream's address, as the management contract shows it.
+    /// The path of the entry below the upstream's address, such as `library/alpine/manifests/3.20`. The management API
+    /// shows it as `relative_path`.
     pub fn relative_path(&self, kind: ContentKind) -> String {
         let kind = match kind {
             ContentKind::Manifest => "manifests",
@@ -40,35 +42,37 @@ impl EntryRef {
     }
 }
 
-/// A cache entry, as it is listed.
+/// A cached tag, manifest or blob, with the details that the management API lists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CachedEntry {
     pub entry: EntryRef,
-    /// Manifest or blob.
+    /// Whether the entry is a manifest or a blob.
     pub kind: ContentKind,
-    /// The digest of the content, or the one that the tag names.
+    /// The digest of the manifest or blob. For a tag, the digest that the tag points to.
     pub digest: Digest,
-    /// When the upstream last confirmed it.
+    /// When the upstream last confirmed that this entry is current.
     pub checked_at: Timestamp,
-    /// When it was first cached.
+    /// When the entry was first cached.
     pub created_at: Timestamp,
     /// When the tag last moved to another digest.
     pub updated_at: Timestamp,
     /// The upstream's own `ETag`; only for tags.
     pub upstream_etag: Option<String>,
-    /// `None` if the manifest that a tag names was purged.
+    /// The size and media type of the content. `None` for a tag whose manifest was deleted from the cache.
     pub content: Option<ContentAccess>,
-    /// How often and when it was downloaded; zero if it was not.
+    /// How often and when the entry was downloaded; zero if it was not.
     pub usage: Usage,
 }
 
-/// The name of a stored object: the digest of its bytes and the fencing token of the lease under which it was written. A late
-/// DELETE of one writer's object therefore never removes another writer's.
+/// The name of an object in the object store: the digest of its bytes, and a number that is unique to the download that
+/// wrote it (the fencing token of the download's lease). A late DELETE of one writer's object therefore never removes
+/// another writer's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectKey {
     /// The digest of the object's bytes.
     pub digest: Digest,
-    /// The fencing token under which it was written.
+    /// The fencing token of the download lease under which the object was written. It makes the name unique to one
+    /// writer.
     pub token: FencingToken,
 }
 
@@ -78,39 +82,42 @@ impl fmt::Display for ObjectKey {
     }
 }
 
-/// The live object of a digest in one region. It says where the bytes are, and grants no access to them.
+/// The stored object that currently has the bytes of a digest in one region. This record only says where the bytes are.
+/// Serving them also requires a `ContentAccess` record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct BlobLocation {
     pub key: ObjectKey,
-    /// Its size in bytes.
+    /// The size of the stored object in bytes.
     pub size: u64,
-    /// When it was committed.
+    /// When the object was stored.
     pub stored_at: Timestamp,
 }
 
-/// The record that an upstream serves a digest in a repository. Stored bytes are served only under it.
+/// The record that an upstream serves a digest in a repository. A gateway serves stored bytes for a repository only if
+/// this record exists.
 ///
-/// There are two ways to get it. Either this upstream itself delivered the whole content and it was verified. Or an upstream with
-/// the same registry address did, and a HEAD request to this upstream, with its own credentials and verified TLS, confirms that
-/// the repository has it. A manifest that names a digest grants no access to it: any user who can add an upstream could serve a
-/// manifest that names another tenant's layer. Content access lasts until the entry is purged or the upstream's URL or
-/// user name changes (its epoch then differs).
+/// The record is written in two cases. Either this upstream itself delivered the whole content, and the content was
+/// verified. Or another upstream with the same registry address did, and a HEAD request to this upstream, with its own
+/// credentials and verified TLS, confirms that the repository has the content.
+///
+/// A manifest that names a digest grants no access to it: any user who can add an upstream could serve a manifest that
+/// names another tenant's layer. The record is valid until the entry is purged, or the upstream's URL or user name
+/// changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContentAccess {
     /// Size of the content in bytes.
     pub size: u64,
     /// The media type the upstream sent, byte for byte; for a blob, usually `application/octet-stream`.
     pub media_type: MediaType,
-    /// Manifest or blob.
+    /// Whether the content is a manifest or a blob.
     pub kind: ContentKind,
-    /// SHA-1 of the content for the management API, 20 bytes; absent for blobs, where computing it would double the cost of a
-    /// download.
-    pub sha1: Option<[u8; 20]>,
-    /// When the access was first recorded. A later download of the same content does not change it.
+    /// When this record was first written. A later download of the same content does not change it.
     pub created_at: Timestamp,
-    /// The revision at that time. Zero in a value that a gateway has not read from the metadata.
+    /// The revision (raft log index) at which this record was first written. Zero if a gateway has built the value
+    /// itself, and has not read it from the metadata.
     pub create_revision: Revision,
-    /// The upstream's epoch at that time; invalidated under any other.
+    /// The upstream's cache generation (epoch) when this record was written. Purging the upstream's cache, or changing
+    /// its URL or user name, raises the epoch and so invalidates the record.
     pub upstream_epoch: Epoch,
 }
 
@@ -123,41 +130,44 @@ pub enum ContentKind {
     Blob,
 }
 
-/// A tag of one upstream, as the upstream last answered.
+/// A cached tag of one upstream: the digest that the upstream last returned for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TagEntry {
-    /// The manifest it named.
+    /// The digest of the manifest that the tag pointed to.
     pub digest: Digest,
-    /// When the upstream last confirmed it. The validity starts here.
+    /// When the upstream last confirmed the digest. The tag's validity (TTL) counts from this time.
     pub checked_at: Timestamp,
     /// When the tag was first cached.
     pub created_at: Timestamp,
     /// When the tag last moved to another digest.
     pub updated_at: Timestamp,
-    /// The upstream's own `ETag`, for information: it is not always the digest, and is never compared with an `ETag` of the
-    /// gateway.
+    /// The upstream's own `ETag`, for information: it is not always the digest, and is never compared with an `ETag` of
+    /// the gateway.
     pub upstream_etag: Option<String>,
-    /// Since when the upstream answers "not here" for a tag that it had.
+    /// Set if the upstream no longer has the tag: the time at which it first reported the tag as missing.
     pub gone_since: Option<Timestamp>,
-    /// The upstream's epoch when it was recorded; invalidated under any other.
+    /// The upstream's cache generation (epoch) when the tag was recorded. Purging the upstream's cache, or changing its
+    /// URL or user name, raises the epoch and so invalidates this entry.
     pub upstream_epoch: Epoch,
-    /// The digests that it has named, beginning with `digest`. They outlast an epoch, so that a purge ends no cooldown.
+    /// The digests that the tag has pointed to, beginning with the current one. The history is kept when the cache is
+    /// purged, because rules that delay new digests (cooldowns) need to know the age of each digest.
     pub history: TagHistory,
 }
 
 /// Whether a cached tag may be served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Freshness {
-    /// Served without asking the upstream.
+    /// The cached tag is served without asking the upstream.
     Fresh,
-    /// The upstream is asked first; served if the upstream fails.
+    /// The upstream is asked first. The cached tag is served if the upstream fails.
     Stale,
-    /// The upstream is asked first; too old to be served if the upstream fails.
+    /// The upstream is asked first. The cached tag is too old to be served if the upstream fails.
     Expired,
 }
 
 impl TagEntry {
-    /// The entry after an upstream has named `digest` for the tag at `now`. `before` is the entry until then.
+    /// Builds the new entry after an upstream has answered at `now` that the tag points to `digest`. `before` is the
+    /// previous entry, if any.
     pub fn confirmed(before: Option<&Self>, digest: Digest, upstream_epoch: Epoch, now: Timestamp) -> Self {
         let seen = SeenDigest { digest, first_seen_at: now };
         let history = before.map_or_else(|| [seen].into_iter().collect(), |before| before.history.with(seen));
@@ -174,7 +184,8 @@ impl TagEntry {
         }
     }
 
-    /// The answer that there is no such signature tag, which the upstream has never delivered.
+    /// A placeholder entry that caches a 404 for a signature tag (such as `sha256-<hex>.sig`) that the upstream has
+    /// never delivered.
     pub fn missing(upstream_epoch: Epoch) -> Self {
         Self {
             gone_since: Some(Timestamp(0)),
@@ -183,13 +194,14 @@ impl TagEntry {
         }
     }
 
-    /// Whether this is a [`TagEntry::missing`].
+    /// Whether this entry is only a placeholder that caches a 404 (see [`TagEntry::missing`]).
     pub fn is_missing(&self) -> bool {
         self.gone_since.is_some() && self.created_at == Timestamp(0)
     }
 
-    /// Freshness at `now`. A `validity` of zero means forever (management contract: `cache_validity_hours` 0). `stale_if_error`
-    /// counts from the end of the validity. An entry from the future is stale.
+    /// Whether the cached tag may be served at `now`. A `validity` of zero means that it stays fresh forever.
+    /// `stale_if_error` counts from the end of the validity. An entry whose `checked_at` lies in the future is stale,
+    /// because its age is unknown.
     pub fn freshness(&self, now: Timestamp, validity: Duration, stale_if_error: Duration) -> Freshness {
         let age = now.age_of(self.checked_at);
         if validity.is_zero() || age.is_some_and(|age| age < validity) {
@@ -202,31 +214,32 @@ impl TagEntry {
     }
 }
 
-/// The result of the last upstream lookup for a tag of a virtual registry.
+/// Which upstream of a virtual registry serves a tag, as found when the upstreams were last asked in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
     /// The upstream that has the tag.
     pub upstream: UpstreamId,
     /// The upstreams with a higher priority, which did not have the tag, in order.
     pub not_here: Vec<Absence>,
-    /// The revision of the registry's configuration during the lookup. The route is invalidated once
-    /// [`crate::configuration::registry::Registry::routing`] differs.
+    /// The version of the registry's upstream configuration ([`crate::configuration::registry::Registry::routing`])
+    /// when the tag was looked up. If the upstreams, their order or their rules change, the version changes and this
+    /// record is no longer valid.
     pub routing: Revision,
 }
 
-/// A negative answer of an upstream, for a tag that an upstream with a lower priority has.
+/// A cached negative answer: this upstream did not have a tag that an upstream with a lower priority serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Absence {
     pub upstream: UpstreamId,
-    /// When it was last asked.
+    /// When the upstream was last asked for the tag.
     pub asked_at: Timestamp,
-    /// Number of consecutive negative answers.
+    /// How many times in a row the upstream has answered that it does not have the tag.
     pub times: u32,
 }
 
 impl Absence {
-    /// How long the upstream is not asked again: [`ABSENCE_MIN`], doubled for each further negative answer, up to the upstream's
-    /// validity.
+    /// How long to wait before the upstream is asked for the missing tag again. The pause starts at [`ABSENCE_MIN`],
+    /// and doubles with each further negative answer, up to the upstream's TTL for tags (`validity`).
     pub fn pause(&self, validity: Duration) -> Duration {
         let longest = if validity.is_zero() { limits::TAG_VALIDITY_DEFAULT } else { validity };
         let doubled = ABSENCE_MIN.saturating_mul(1 << self.times.saturating_sub(1).min(20));
@@ -243,29 +256,29 @@ pub struct TagKey {
     pub tag: Tag,
 }
 
-/// A child in a cached manifest of (upstream, repository): enough to answer HEAD and to choose the upstream. It grants no access
-/// to the child's bytes.
+/// A blob or manifest that a cached manifest refers to. The descriptor is enough to answer a HEAD request for that
+/// content, and to choose the upstream to download it from. It grants no access to stored bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Descriptor {
     pub digest: Digest,
-    /// Its size in bytes, as the manifest states it.
+    /// The size of the content in bytes, as the referring manifest states it.
     pub size: u64,
-    /// Its media type, as the manifest states it.
+    /// The media type of the content, as the referring manifest states it.
     pub media_type: MediaType,
-    /// Whether it is fetched under `/manifests/` or `/blobs/`.
+    /// Whether the content is fetched under `/manifests/` or `/blobs/`.
     pub kind: ContentKind,
 }
 
-/// The use of one entry since the last report.
+/// How clients have used one cache entry since the gateway last reported its usage counts to the metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Touch {
     /// The entry that was read.
     pub entry: EntryRef,
-    /// The group whose clients read it.
+    /// The group whose clients read the cache entry.
     pub group: GroupId,
     /// Downloads since the last report; zero if clients only checked the entry because they already had its content.
     pub downloads: u64,
-    /// When it was last downloaded or checked.
+    /// When the cache entry was last downloaded or checked.
     pub downloaded_at: Timestamp,
 }
 
@@ -274,7 +287,7 @@ pub struct Touch {
 pub struct Usage {
     /// Downloads since the entry was created.
     pub downloads: u64,
-    /// The last download.
+    /// When the cache entry was last downloaded.
     pub downloaded_at: Timestamp,
 }
 

@@ -1,4 +1,5 @@
-//! Sessions and leases: at most one gateway does a piece of work, and late results are recognised.
+//! Leases ensure that only one gateway of the cluster downloads a blob or manifest at a time. A gateway holds its
+//! leases through a session that it keeps alive. Fencing tokens identify late results of a former leaseholder.
 
 use std::time::Duration;
 
@@ -10,21 +11,25 @@ use crate::image::digest::Digest;
 use crate::image::media_type::MediaType;
 use crate::time::Timestamp;
 
-/// How long a session lives without a keep-alive. A new raft leader waits this long before it expires sessions, so that a change
-/// of leader interrupts no work.
+/// How long a gateway's session with the metadata nodes lasts without a keep-alive. When it expires, the gateway loses
+/// its download leases. A new raft leader waits this long before it expires sessions, so that a change of leader
+/// interrupts no work.
 pub const SESSION_TTL: Duration = Duration::from_secs(3);
 
-/// How often a gateway keeps its session alive: three attempts within [`SESSION_TTL`].
+/// How often a gateway sends a keep-alive to the metadata nodes. That allows three attempts before the gateway counts
+/// as dead, after [`SESSION_TTL`].
 pub const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(1);
 
-/// A gateway's session. Its leases end with it. The number is the revision that opened the session.
+/// Identifies a gateway's session: its registration with the metadata nodes, which lasts while it sends keep-alives.
+/// The gateway's download leases end with the session. The number is the raft log index at which the session was
+/// opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub u64);
 
-/// The work that a lease covers.
+/// Identifies the download that a lease covers. Only the gateway that holds the lease runs that download.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum LeaseKey {
-    /// The download of one blob from one source into one region's object store.
+    /// The download of one blob, from one account at one registry, into one region's object store.
     Blob {
         /// The region whose object store receives the bytes.
         region: RegionId,
@@ -36,36 +41,42 @@ pub enum LeaseKey {
     Manifest(EntryRef),
 }
 
-/// A gateway's name. It is stable over restarts, so that a new session ends the gateway's old one and its leases.
+/// A gateway's name. It is stable over restarts, so that the metadata nodes recognise a restarted gateway and release
+/// the download leases of its previous run.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GatewayId(pub String);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AcquireRequest {
-    /// The session that will hold the lease.
+    /// The requesting gateway's session with the metadata nodes. The lease ends if that session expires.
     pub session: SessionId,
-    /// The work that the lease covers.
+    /// The download that the lease is requested for.
     pub key: LeaseKey,
-    /// The entry that the work is for. The result is recorded there, and its content access decides about `Stored`.
+    /// The cache entry under which the download will be recorded. If the content is already stored and this entry may
+    /// serve it, the response is `Acquired::Stored`, and no lease is granted.
     pub entry: EntryRef,
-    /// The upstream's epoch as the requesting gateway knows it. No lease is granted for an outdated URL or outdated credentials.
+    /// The upstream's cache generation (epoch) as the requesting gateway knows it. A new URL or user name raises the
+    /// epoch, so a gateway with outdated settings gets no lease.
     pub upstream_epoch: Epoch,
     /// The region whose object store is checked for the content.
     pub region: RegionId,
-    /// An object that was found missing or damaged, and does not count as stored.
+    /// Identifies a stored object that the gateway found missing or damaged. The request ignores that object, so that
+    /// the content can be downloaded again.
     pub unreadable: Option<FencingToken>,
 }
 
-/// The result of work done under a lease. It is recorded, and the lease released, in one step.
+/// The result of a download that a gateway ran under a lease. The metadata records the result and releases the lease in
+/// one step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Completion {
     pub key: LeaseKey,
-    /// The lease's fencing token. The completion is refused if another one is in force.
+    /// The lease's fencing token. The completion is refused if the lease is no longer held under this token.
     pub token: FencingToken,
-    /// The revision at which the work began (the first grant, if the work was handed over). A purge or a change of the upstream
-    /// after this revision discards the result.
+    /// The revision (raft log index) at which the download began. If the lease passed to another gateway, this is the
+    /// revision of its first grant. The result is discarded if the cache was purged or the upstream was changed after
+    /// this revision.
     pub began: Revision,
-    /// The entry the work was for.
+    /// The cache entry that the download was for.
     pub entry: EntryRef,
     /// Content that was received completely, verified, and written to the object store.
     pub fetched: Option<FetchedContent>,
@@ -76,33 +87,35 @@ pub struct Completion {
 /// Content that the entry's upstream delivered, or that was copied from another region's object store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchedContent {
-    /// The object that was committed.
+    /// The key under which the content was written to the object store.
     pub object: ObjectKey,
-    /// The region whose object store holds it.
+    /// The region whose object store holds the downloaded content.
     pub region: RegionId,
-    /// Its size in bytes.
+    /// The size of the content in bytes.
     pub size: u64,
     /// The media type as the upstream sent it.
     pub media_type: MediaType,
-    /// Manifest or blob.
+    /// Whether the content is a manifest or a blob.
     pub kind: ContentKind,
-    /// SHA-1 for the management API; only present for manifests.
-    pub sha1: Option<[u8; 20]>,
-    /// The descriptors in a manifest.
+    /// For a manifest, the blobs and manifests that it refers to.
     pub children: Vec<Descriptor>,
-    /// The missing or damaged object that this one replaces.
+    /// Identifies a missing or damaged stored copy of the same content, which the new object replaces. The token is
+    /// part of that copy's object key.
     pub unreadable: Option<FencingToken>,
-    /// The content was copied from another region's object store, without asking an upstream. Only its location is recorded: it
-    /// requires existing content access of the entry, and grants none.
+    /// Whether the content was copied from another region's object store, without asking an upstream. Only the location
+    /// of the new copy is then recorded. Copying does not entitle a repository to serve the content, so the cache entry
+    /// must already have that right.
     pub copied: bool,
-    /// The group whose part of the store the object takes.
+    /// The group (tenant) whose share of the object store the object counts against.
     pub group: GroupId,
-    /// Whether it was downloaded before a client requested it.
+    /// Whether the content was downloaded before a client requested it.
     pub is_prefetched: bool,
 }
 
 impl FetchedContent {
-    /// The content access after this download is recorded at `now` and `revision`. `before` is the one until then.
+    /// Builds the record that allows a repository to serve this downloaded content. It is written at time `now` and
+    /// raft log index `revision`. If the previous record `before` is still valid, its creation time and revision are
+    /// kept.
     pub fn access(
         &self,
         before: Option<&ContentAccess>,
@@ -115,7 +128,6 @@ impl FetchedContent {
             size: self.size,
             media_type: self.media_type.clone(),
             kind: self.kind,
-            sha1: self.sha1,
             created_at: before.map_or(now, |before| before.created_at),
             create_revision: before.map_or(revision, |before| before.create_revision),
             upstream_epoch,
@@ -126,60 +138,66 @@ impl FetchedContent {
 /// An upstream's answer for a tag.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TagVerdict {
-    /// It names this digest.
+    /// The upstream has the tag, and the tag points to `digest`.
     Names {
         digest: Digest,
         /// The upstream's own `ETag`.
         upstream_etag: Option<String>,
-        /// The virtual registry that the upstream lookup was for. The route is stored for it. `None` if the client named the
-        /// upstream itself.
+        /// The virtual registry through which the tag was requested. The metadata records that this upstream serves the
+        /// tag for that registry. `None` if the client named the upstream itself.
         registry: Option<RegistryId>,
         /// The upstreams with a higher priority that do not have the tag.
         not_here: Vec<UpstreamId>,
-        /// The registry's [`crate::configuration::registry::Registry::routing`] during the lookup.
+        /// The version of the registry's upstream configuration ([`crate::configuration::registry::Registry::routing`])
+        /// when the tag was looked up.
         routing: Revision,
         /// How long ago the upstream answered. Not zero if the answer is recorded after an outage of the metadata.
         age: Duration,
-        /// The group that pulls.
+        /// The group of the client that pulls the tag.
         group: GroupId,
     },
-    /// The upstream does not serve it.
+    /// The upstream does not serve the tag.
     NotHere {
         /// The upstream explicitly denies the image, so that a cached copy must not be served either.
         forbidden: bool,
-        /// The virtual registry whose route skips this upstream, if the upstream was asked again because of that route.
+        /// Set if this virtual registry gets the tag from an upstream with a lower priority, and this upstream was
+        /// asked again in case it has the tag by now. The negative answer is then cached for that registry.
         registry: Option<RegistryId>,
     },
 }
 
-/// Content access confirmed by a HEAD request: another upstream with the same registry address delivered the stored content, and
-/// this upstream confirms, with its own credentials, that its repository has it.
+/// A request to let an upstream serve stored content without downloading it again. Another upstream with the same
+/// registry address delivered the content, and this upstream has confirmed by a HEAD request, with its own credentials,
+/// that its repository has the content too.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessByHead {
-    /// The entry; its reference is the digest.
+    /// The cache entry that is to serve the content. Its reference is the content's digest.
     pub entry: EntryRef,
-    /// The upstream's epoch at the time of the request.
+    /// The upstream's cache generation (epoch) when the HEAD request was sent. A purge of its cache, or a new URL or
+    /// user name, raises the epoch.
     pub upstream_epoch: Epoch,
-    /// The latest revision known before the request.
+    /// The latest metadata revision (raft log index) that the gateway knew before it sent the HEAD request. If the
+    /// cache entry was purged after this revision, this command is refused.
     pub began: Revision,
     /// The region whose object store holds the bytes.
     pub region: RegionId,
     /// The media type to serve the content with.
     pub media_type: MediaType,
-    /// Manifest or blob.
+    /// Whether the content is a manifest or a blob.
     pub kind: ContentKind,
-    /// The group that pulls.
+    /// The group of the client that pulls the content.
     pub group: GroupId,
 }
 
-/// The response to an [`AcquireRequest`], decided while one command is applied.
+/// The response to an [`AcquireRequest`]. The state machine checks for stored content and for the lease in one atomic
+/// step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Acquired {
     /// The lease was granted.
     Granted(FencingToken),
-    /// Another session holds the lease.
+    /// Another gateway holds the lease, and is running the download.
     Held(Holder),
-    /// No work is needed: the content is stored and the entry has content access.
+    /// No download is needed: the content is already stored, and the requested repository may serve it.
     Stored {
         /// Where the bytes are.
         location: BlobLocation,
@@ -191,6 +209,7 @@ pub enum Acquired {
 pub struct Holder {
     pub session: SessionId,
     pub token: FencingToken,
-    /// The holder's address for other gateways, `host:port`; empty if it serves no peers.
+    /// The address (`host:port`) at which other gateways can stream the download from the leaseholder; empty if the
+    /// leaseholder accepts no such connections.
     pub address: String,
 }

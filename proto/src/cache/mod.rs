@@ -1,6 +1,5 @@
 //! What the metadata knows about cached content: entries of upstreams, stored objects, and the leases of downloads.
 
-pub mod cleanup_preview;
 pub mod entry;
 pub mod lease;
 pub mod object;

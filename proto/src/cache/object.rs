@@ -1,7 +1,7 @@
-//! Objects in the store of a region: the space that they take, and which of them may be deleted.
+//! Objects in the object store of a region: how much space they take, and which of them may be deleted.
 //!
-//! An object is *live* while a location names it, and *retired* afterwards. Its bytes are deleted once no gateway of the
-//! region reads them.
+//! An object is *live* while a location record in the metadata refers to it, and *retired* once that record is removed.
+//! The bytes of a retired object are deleted when no gateway of the region reads them any longer.
 
 use std::fmt;
 use std::str::FromStr;
@@ -22,10 +22,11 @@ use crate::time::Timestamp;
 pub struct StoreUsage {
     pub live_objects: u64,
     pub live_bytes: u64,
-    /// Objects that are to be deleted.
+    /// The number of objects that await deletion.
     pub retired_objects: u64,
     pub retired_bytes: u64,
-    /// No object that was used after this time was evicted. `None` before the first eviction.
+    /// Every object that was used after this time is still stored. It is the most recent last use of any evicted
+    /// object. `None` before the first eviction.
     pub evicted_until: Option<Timestamp>,
 }
 
@@ -36,19 +37,21 @@ impl StoreUsage {
     }
 }
 
-/// A row of `Table::Objects`: a live object and its position in the eviction order.
+/// A row of `Table::Objects`: a stored blob or manifest that is not marked for deletion, and its position in the
+/// eviction order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoredObject {
-    /// Its size in bytes.
+    /// The size of the object in bytes.
     pub size: u64,
     pub kind: ContentKind,
-    /// When it was last used in its region, or stored.
+    /// When the object was last used in its region. If it was never used, when it was stored.
     pub last_used: Timestamp,
-    /// Its position in the eviction order if an eviction found it protected: after all others.
+    /// Set if an eviction skipped the object because it belongs to a protected image. This position puts it behind all
+    /// unprotected objects in the eviction order.
     pub protected_position: Option<EvictionPosition>,
-    /// The group whose part of the store it takes: the first one that pulled it.
+    /// The group whose share of the object store the object counts against: the group that pulled it first.
     pub group: GroupId,
-    /// Whether it was prefetched, and no client has read it since.
+    /// Whether the object was prefetched, and no client has read it since.
     pub is_unread: bool,
 }
 
@@ -58,12 +61,13 @@ impl StoredObject {
     }
 }
 
-/// The place of an object in the eviction order: by last use, and protected objects after all others. The number is stored in keys.
+/// The place of an object in the eviction order. Objects are ordered by their last use, and those of protected images
+/// come after all others. The number is part of database keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EvictionPosition(pub u64);
 
 impl EvictionPosition {
-    /// Before all protected objects, and after all others.
+    /// The lowest position of a protected object. All unprotected objects have lower positions.
     pub const FIRST_PROTECTED: Self = Self(1 << 63);
 
     pub fn used_at(last_used: Timestamp) -> Self {
@@ -78,72 +82,72 @@ impl EvictionPosition {
         self >= Self::FIRST_PROTECTED
     }
 
-    /// The last use of an object that is not protected.
+    /// The time of last use that this position encodes. `None` if the object is protected from eviction.
     pub fn last_used(self) -> Option<Timestamp> {
         (!self.is_protected()).then_some(Timestamp(self.0))
     }
 }
 
-/// A row of `Table::RetiredObjects`.
+/// A row of `Table::RetiredObjects`: a stored object that awaits deletion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RetiredObject {
-    /// Its size in bytes.
+    /// The size of the object in bytes.
     pub size: u64,
     pub retired_at: Timestamp,
 }
 
-/// A retired object, as it is listed.
+/// A stored object that awaits deletion, as a storage query returns it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retired {
-    /// The revision at which it was retired.
+    /// The revision (raft log index) at which the object was marked for deletion.
     pub revision: Revision,
     pub object: ObjectKey,
-    /// Its size in bytes.
+    /// The size of the object in bytes.
     pub size: u64,
     pub retired_at: Timestamp,
-    /// Whether it was recorded after it was retired. It must not be deleted then.
+    /// Whether the object came back into use after it was marked for deletion. Its bytes must then not be deleted.
     pub is_live: bool,
 }
 
-/// A query for the space of a region's store, and for its retired objects.
+/// A query for the space used in a region's object store, and for the objects there that await deletion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StorageQuery {
     pub region: RegionId,
-    /// Only objects that were retired after this revision.
+    /// Lists only objects that were marked for deletion after this revision (raft log index).
     pub after: Revision,
 }
 
-/// The space of a region's store, and its retired objects.
+/// The space used in a region's object store, and the objects there that await deletion.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StorageView {
     pub usage: StoreUsage,
-    /// In the order in which they were retired; the first some thousand.
+    /// The objects that await deletion, in the order in which they were marked for it. A long list is truncated.
     pub retired: Vec<Retired>,
 }
 
-/// A query for the live objects of a region, ordered by digest.
+/// A query for the stored objects of a region, ordered by digest. Objects that await deletion are left out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectsQuery {
     pub region: RegionId,
-    /// Only digests after this one.
+    /// The cursor for paging: only digests that sort after this one are listed.
     pub after: Option<Digest>,
-    /// Whether to look up the last use by each repository, which costs two reads each.
+    /// Whether to also look up when each repository last used an object. That costs two more reads for each repository.
     pub with_last_use: bool,
 }
 
-/// A live object, and the repositories that may read it.
+/// A stored blob or manifest, and the repositories that may serve it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReferencedObject {
     pub object: ObjectKey,
     pub stored: StoredObject,
-    /// The repositories with access to it, at most a thousand.
+    /// The repositories that may serve the object, at most a thousand.
     pub references: Vec<(UpstreamId, RepositoryName)>,
-    /// When each of them last used it. Empty if that was not requested. `stored.last_used` is the last use by any of them, which
-    /// other groups must not learn.
+    /// When each repository in `references` last used the object. Empty unless the query set `with_last_use`.
+    /// `stored.last_used` cannot be shown instead, because it reveals the pulls of other groups.
     pub last_uses: Vec<Timestamp>,
 }
 
-/// A page of live objects.
+/// One page of the stored objects of a region, without those that await deletion.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ObjectsPage {
     pub objects: Vec<ReferencedObject>,
@@ -155,38 +159,41 @@ pub struct ObjectsPage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct SizedObject {
     pub object: ObjectKey,
-    /// Its size in bytes.
+    /// The size of the object in bytes.
     pub size: u64,
 }
 
-/// Retires the objects that were not used for longest.
+/// A command that evicts the least recently used objects of a region: it marks them for deletion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EvictObjects {
     pub region: RegionId,
-    /// The bytes that the live objects may take afterwards.
+    /// The target size: how many bytes may remain stored after the eviction, not counting objects that await deletion.
     pub live_bytes: u64,
-    /// Images that are kept.
+    /// Patterns of the images that must not be evicted.
     pub protected: Vec<ProtectedImages>,
-    /// Only these objects. Empty for all.
-    pub selected: Vec<Digest>,
-    /// Evicts nothing. The next eviction then examines all objects again that were found protected.
+    /// If set, the command evicts nothing. It only clears the marks that earlier evictions put on the objects of
+    /// protected images, so that the next eviction examines those objects again.
     pub forget_protected: bool,
-    /// The bytes that the groups divide. Protected images of a group are safe within its part of them.
+    /// The capacity in bytes that is divided among the groups. The protected images of a group are exempt from eviction
+    /// only while the group stays within its share.
     pub divided_bytes: u64,
 }
 
-/// Images that are not evicted while their group takes no more than its part: `repository` or `repository:tag`, each with `*`, after
-/// `group <path>` or `upstream <name>`.
+/// A pattern of images that are not evicted, as long as their group stays within its share of the object store.
+///
+/// The text form is `repository` or `repository:tag`, with `*` as a wildcard. It may be preceded by `group <path>` or
+/// `upstream <name>`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ProtectedImages {
-    /// [`DEFAULT_GROUP`] if the text names none.
+    /// The group or upstream whose images are protected. [`DEFAULT_GROUP`] if the text names neither.
     pub owner: ImageOwner,
     image: ImagePattern,
     /// `None` protects the whole repository.
     tag: Option<TagPattern>,
 }
 
-/// Whose images a pattern means. A name of a repository alone is no identity: each group can have an upstream with such a repository.
+/// The group or upstream whose images a pattern protects. A repository name alone is ambiguous, because the upstreams
+/// of different groups can have repositories with the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ImageOwner {
     /// All upstreams of a group.
@@ -195,11 +202,11 @@ pub enum ImageOwner {
     Upstream(String),
 }
 
-/// The path of the group that the first start creates.
+/// The path of the group that is created when the server starts for the first time.
 pub const DEFAULT_GROUP: &str = "default";
 
 impl ImageOwner {
-    /// Whether an upstream of this group belongs to the owner.
+    /// Whether this value names `upstream`, or the group `group` that the upstream belongs to.
     pub fn has(&self, group: &Group, upstream: &Upstream) -> bool {
         match self {
             Self::Group(GroupRef::Id(id)) => group.id == *id,
@@ -222,7 +229,7 @@ impl fmt::Display for ImageOwner {
     }
 }
 
-/// The text is no pattern of protected images.
+/// Why a text is not a valid pattern of images to protect from eviction.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProtectedImagesError {
     #[error(transparent)]
@@ -234,20 +241,21 @@ pub enum ProtectedImagesError {
 }
 
 impl ProtectedImages {
-    /// Whether the pattern applies to images of this repository, at an upstream of its owner.
+    /// Whether the pattern matches the name of this repository. The caller checks that the pattern applies to the
+    /// repository's upstream.
     pub fn includes(&self, repository: &RepositoryName) -> bool {
         self.image.matches(repository)
     }
 
-    /// The pattern with what it means at an upstream: `nginx` also protects `library/nginx` at Docker Hub. `None` if the upstream
-    /// has another owner.
+    /// Adapts the pattern to an upstream: at Docker Hub, `nginx` also protects `library/nginx`. `None` if the pattern
+    /// is meant for another upstream or group.
     pub fn at(&self, group: &Group, upstream: &Upstream) -> Option<Self> {
         let mut qualified = self.owner.has(group, upstream).then(|| self.clone())?;
         qualified.image.qualify(&upstream.settings.namespaces().collect::<Vec<_>>());
         Some(qualified)
     }
 
-    /// Whether it protects all content of the repositories that it applies to.
+    /// Whether the pattern names no tag, and so protects all content of the matching repositories from eviction.
     pub fn is_whole_repository(&self) -> bool {
         self.tag.is_none()
     }
@@ -280,6 +288,9 @@ impl FromStr for ProtectedImages {
 impl fmt::Display for ProtectedImages {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.owner, self.image.as_str())?;
-        self.tag.iter().try_for_each(|tag| write!(f, ":{}", tag.as_str()))
+        if let Some(tag) = &self.tag {
+            write!(f, ":{}", tag.as_str())?;
+        }
+        Ok(())
     }
 }

@@ -9,9 +9,10 @@ use crate::image::name::{RepositoryName, Tag};
 use crate::limits;
 use crate::time::Timestamp;
 
-/// Most digests in a history: a tag that moves every night has all of them for the longest cooldown. The row of a tag then has 2 kB.
+/// The maximum number of digests in the history of a tag. For a tag that moves every night, that covers the longest
+/// time for which a rule can delay new digests (30 days). A full history makes the tag's row about 2 kB.
 const HISTORY_MAX: usize = 50;
-/// The most recent digests are always kept, because a roll-back goes to one of them.
+/// How many of the most recent digests are never dropped from a history, because a roll-back goes to one of them.
 const RECENT: usize = 10;
 
 /// A digest, and when Roadstead first saw the tag point to it.
@@ -21,7 +22,8 @@ pub struct SeenDigest {
     pub first_seen_at: Timestamp,
 }
 
-/// The digests of a tag, each once. The current one is the first, and the one before it the second. Clones share them.
+/// The digests that a tag has pointed to, without duplicates. The current digest comes first, and the previous one
+/// second. Clones share the list.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TagHistory(Arc<[SeenDigest]>);
 
@@ -39,19 +41,20 @@ pub struct DigestTags {
     pub tags: Vec<DigestTag>,
 }
 
-/// The manifest itself or an index that names it, as the history of a tag has it.
+/// A tag whose history contains the queried manifest, or an index that lists that manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DigestTag {
-    /// `None` for an index that no tag has pointed to. Its time is then that of its first download.
+    /// `None` for an index that no tag has pointed to. `first_seen_at` is then the time of the index's first download.
     pub tag: Option<Tag>,
     pub digest: Digest,
     pub first_seen_at: Timestamp,
-    /// Whether no digest in the history is older.
+    /// Whether this is the oldest digest in the tag's history.
     pub is_first: bool,
 }
 
 impl TagHistory {
-    /// The history after the tag was seen to point to a digest. A digest that returns keeps its time.
+    /// Returns the history with `current` at the front. If the tag has pointed to that digest before, the digest keeps
+    /// its original `first_seen_at`.
     #[must_use]
     pub fn with(&self, current: SeenDigest) -> Self {
         if self.first().is_some_and(|first| first.digest == current.digest) {
@@ -67,8 +70,11 @@ impl TagHistory {
     }
 }
 
-/// The position of the digest to forget. The last one stays while a cooldown may need it. A tag that moves every hour would otherwise
-/// never have one that is old enough, so its history is thinned out instead.
+/// The position of the digest to drop from a tag's full history.
+///
+/// A cooldown rule delays new digests, and needs a digest that is older than its delay to serve meanwhile. So the
+/// oldest digest is dropped only if the second oldest is older than the longest possible delay. Otherwise the digest
+/// whose neighbours are closest in time is dropped, so that even a tag that moves every hour keeps an old digest.
 fn least_needed(digests: &[SeenDigest], now: Timestamp) -> usize {
     let last = digests.len() - 1;
     if now.since(digests[last - 1].first_seen_at) >= limits::COOLDOWN_MAX {

@@ -1,15 +1,13 @@
-//! The cleanup policy of a group: removes cache entries that were not used for a configured time.
+//! The cleanup policy of a group: an age limit for its stored images, in the shape of GitLab's API.
 
 use std::time::Duration;
 
 use super::registry::GroupId;
 use crate::limits;
-use crate::time::Timestamp;
+use crate::time::{DAY, Timestamp};
 
-/// Longest time that a cleanup policy keeps unused entries (management contract).
+/// Longest time that a cleanup policy keeps unused entries (as in GitLab's API).
 const CLEANUP_KEEP_DAYS_MAX: u16 = 365;
-
-const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// For how many days after its last download an entry is kept: 1 to 365.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -19,13 +17,13 @@ pub struct KeepDays(u16);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Cadence(u16);
 
-/// The number is not allowed by the management contract.
+/// A number of days in a cleanup policy is not among the values that GitLab's API allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CleanupError {
-    /// Not 1 to 365.
+    /// The number of days to keep entries is not between 1 and 365.
     #[error("must be 1 to {}", CLEANUP_KEEP_DAYS_MAX)]
     KeepDays,
-    /// Not 1, 7, 14, 30 or 90.
+    /// The number of days between runs is not 1, 7, 14, 30 or 90.
     #[error("must be 1, 7, 14, 30 or 90")]
     Cadence,
 }
@@ -81,15 +79,15 @@ pub struct CleanupSettings {
     pub enabled: bool,
     /// For how long an entry is kept after its last download.
     pub keep: KeepDays,
-    /// How often it runs.
+    /// How often the cleanup runs.
     pub cadence: Cadence,
     /// Whether a successful run is recorded in the audit log.
     pub notify_on_success: bool,
-    /// Whether a failed run is recorded in the audit log.
+    /// Kept for GitLab's API. It has no effect, because an interrupted run is continued and does not fail.
     pub notify_on_failure: bool,
 }
 
-/// The defaults of the management contract. Cleanups are disabled by default.
+/// The defaults of GitLab's API. Cleanups are disabled by default.
 impl Default for CleanupSettings {
     fn default() -> Self {
         Self {
@@ -104,64 +102,44 @@ impl Default for CleanupSettings {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CleanupPolicy {
-    /// The group whose upstreams it cleans.
     pub group: GroupId,
     pub settings: CleanupSettings,
     /// When the next run is due; `None` if the policy is disabled.
     pub next_run_at: Option<Timestamp>,
-    /// When the gateway that runs the current cleanup began or took it over.
-    pub running_since: Option<Timestamp>,
     pub last_run: Option<CleanupRun>,
-    /// When it was created.
+    /// When the cleanup policy was created.
     pub created_at: Timestamp,
-    /// When its settings last changed.
+    /// When the cleanup policy's settings last changed.
     pub updated_at: Timestamp,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CleanupRun {
-    /// When it ended.
-    pub at: Timestamp,
-    /// Entries removed, also if the run failed.
-    pub deleted_entries: u64,
-    /// Their size in bytes.
-    pub deleted_bytes: u64,
-    /// Why it failed, at most [`limits::FAILURE_MESSAGE_MAX`] characters.
-    pub failure: Option<String>,
-}
-
-/// The status of a policy, with the names of the management contract.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CleanupStatus {
-    /// Waiting for the next run, or disabled.
-    Scheduled,
-    Running,
-    Failed,
+pub struct CleanupRun {
+    /// When the run began.
+    pub at: Timestamp,
+    /// The run evicts objects whose last recorded use is before this time.
+    pub unused_since: Timestamp,
+    /// Manifests and blobs that the run has evicted so far, in all regions.
+    pub deleted_objects: u64,
+    /// The size of the evicted manifests and blobs in bytes.
+    pub deleted_bytes: u64,
 }
 
 impl CleanupPolicy {
-    pub fn status(&self) -> CleanupStatus {
-        let has_failed = self.last_run.as_ref().is_some_and(|run| run.failure.is_some());
-        match self.running_since {
-            Some(_) => CleanupStatus::Running,
-            None if has_failed => CleanupStatus::Failed,
-            None => CleanupStatus::Scheduled,
-        }
-    }
-
-    /// Whether a run is due at `now`. So is one that lies more than a cadence ahead: a wrong clock has scheduled it.
+    /// Whether a cleanup run is due at `now`. A run that is scheduled more than one interval ahead is due too, because
+    /// only a wrong clock can have scheduled it so late.
     pub fn is_due(&self, now: Timestamp) -> bool {
         self.next_run_at
             .is_some_and(|due| due <= now || now.after(self.settings.cadence.duration()).age_of(due).is_none())
     }
 
-    /// Whether a gateway should try to begin a run, or to take over the current one. Only the metadata knows whether the current
-    /// run is still active, and decides when asked.
-    pub fn may_begin(&self, now: Timestamp) -> bool {
-        match self.running_since {
-            None => self.is_due(now),
-            Some(since) => now.age_of(since).is_none_or(|age| age >= limits::CLEANUP_SILENCE_MAX),
-        }
+    /// The cut-off time for a cleanup at `now`: objects whose last recorded use is earlier are to be evicted. `None` if
+    /// the policy is disabled.
+    pub fn unused_since(&self, now: Timestamp) -> Option<Timestamp> {
+        // The time of last use may be updated only once per `LAST_USED_INTERVAL`, so the true last use may be that much
+        // later than the recorded one.
+        let kept = self.settings.keep.duration() + limits::LAST_USED_INTERVAL;
+        self.settings.enabled.then(|| now.before(kept))
     }
 }
 

@@ -1,4 +1,7 @@
-//! Exceptions of a hardened upstream: counterparts that cannot be found by name and tag.
+//! Manual mappings from pulled images to their counterparts.
+//!
+//! A counterpart is an image at an upstream of hardened images that could replace a pulled image. It is normally found
+//! by name and tag. An exception names the counterpart explicitly where that fails.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,26 +11,28 @@ use crate::image::name::{RepositoryName, Tag};
 use crate::image::namespace::Namespace;
 use crate::image::pattern::PatternInput;
 
-/// Most exceptions of an upstream. A report evaluates them for every pulled image.
+/// The maximum number of manual mappings to hardened images that an upstream can have. A report evaluates them for
+/// every pulled image.
 const EXCEPTIONS_MAX: usize = 200;
-/// The right side of an exception for images without a counterpart.
+/// The keyword in `IMAGE = none`, which declares that an image has no hardened replacement.
 const NONE: &str = "none";
 
-/// `IMAGE[:TAG] = REPOSITORY[:TAG]` or `IMAGE[:TAG] = none`. The left side has patterns as in rules.
+/// Names the hardened replacement of some images: `IMAGE[:TAG] = REPOSITORY[:TAG]`, or `IMAGE[:TAG] = none` if they
+/// have none. The left side may contain wildcards.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CounterpartException {
     image: ImagePattern,
-    /// `None` means all tags, and digests.
+    /// `None` matches all tags, and pulls by digest.
     tag: Option<TagPattern>,
-    /// `None` if the images have no counterpart.
+    /// The hardened replacement of the matching images. `None` if they have none.
     pub counterpart: Option<CounterpartName>,
 }
 
-/// An image at the hardened upstream.
+/// The name of the hardened image that could replace a pulled image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CounterpartName {
     pub repository: RepositoryName,
-    /// `None` if the tag is chosen by the pulled one.
+    /// The tag of the hardened image. `None` if it is derived from the tag of the pulled image.
     pub tag: Option<Tag>,
 }
 
@@ -36,7 +41,7 @@ pub struct CounterpartName {
 #[error("is not an exception; write `IMAGE[:TAG] = REPOSITORY[:TAG]` or `IMAGE[:TAG] = none`")]
 pub struct ExceptionTextError;
 
-/// The exceptions of an upstream. The first one that matches decides.
+/// An upstream's manual mappings from pulled images to their hardened replacements. The first one that matches decides.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CounterpartExceptions(Vec<CounterpartException>);
 
@@ -51,7 +56,7 @@ pub enum ExceptionsError {
 }
 
 impl CounterpartExceptions {
-    /// Parses one exception from each text.
+    /// Parses one mapping, such as `golang:* = golang:1.25-dev`, from each text.
     ///
     /// # Errors
     /// If a text is invalid, or there are more than [`EXCEPTIONS_MAX`].
@@ -64,20 +69,23 @@ impl CounterpartExceptions {
         (1..).zip(texts).map(parse).collect::<Result<_, _>>().map(Self)
     }
 
-    /// The exceptions as they are stored and shown.
+    /// The mappings in their text form, such as `golang:* = golang:1.25-dev`, in which they are stored and shown.
     pub fn texts(&self) -> Vec<String> {
         self.0.iter().map(ToString::to_string).collect()
     }
 
-    /// The same exceptions for images from an upstream of these registries. See [`ImagePattern::at`].
+    /// Returns a copy whose patterns are adapted to an upstream that serves the registries `namespaces`. At Docker Hub,
+    /// for example, `nginx` then also matches `library/nginx`. See [`ImagePattern::at`].
     #[must_use]
     pub fn qualified(&self, namespaces: &[Namespace]) -> Self {
         let mut qualified = self.clone();
-        qualified.0.iter_mut().for_each(|exception| exception.image.qualify(namespaces));
+        for exception in &mut qualified.0 {
+            exception.image.qualify(namespaces);
+        }
         qualified
     }
 
-    /// The exception for a pulled image. `tag` is `None` for a pull by digest.
+    /// Finds the first mapping to a hardened image that matches a pulled image. `tag` is `None` for a pull by digest.
     pub fn find(&self, repository: &RepositoryName, tag: Option<&Tag>) -> Option<&CounterpartException> {
         let repository = PatternInput::new(repository.as_str());
         self.0.iter().find(|exception| {
@@ -114,10 +122,15 @@ impl FromStr for CounterpartException {
 impl fmt::Display for CounterpartException {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.image.as_str())?;
-        self.tag.iter().try_for_each(|tag| write!(f, ":{}", tag.as_str()))?;
+        if let Some(tag) = &self.tag {
+            write!(f, ":{}", tag.as_str())?;
+        }
         let Some(CounterpartName { repository, tag }) = &self.counterpart else { return write!(f, " = {NONE}") };
         write!(f, " = {repository}")?;
-        tag.iter().try_for_each(|tag| write!(f, ":{tag}"))
+        if let Some(tag) = tag {
+            write!(f, ":{tag}")?;
+        }
+        Ok(())
     }
 }
 

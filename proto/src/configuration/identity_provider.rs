@@ -13,11 +13,11 @@ use crate::limits;
 use crate::text::DisplayName;
 use crate::time::Timestamp;
 
-/// Most project rules of the GitLab instance. Each is evaluated when a job signs in.
+/// The maximum number of rules that map GitLab projects to a group and role. Each is evaluated when a CI job signs in.
 const PROJECT_RULES_MAX: usize = 1000;
 
-/// An http or https URL without credentials and fragment. The text is kept as written, because issuers are compared byte for
-/// byte.
+/// An http or https URL without credentials and fragment. The text is kept as written, because issuers are compared
+/// byte for byte.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct WebUrl(String);
 
@@ -40,8 +40,8 @@ impl FromStr for WebUrl {
     type Err = WebUrlError;
 
     fn from_str(text: &str) -> Result<Self, WebUrlError> {
-        // The URL standard corrects these characters silently: the address that is called would differ from the one that is
-        // displayed.
+        // The URL parser silently removes or replaces these characters. They are refused, because the address that is
+        // called would otherwise differ from the one that is displayed.
         let would_be_normalised = text.contains(|c: char| c.is_whitespace() || c.is_control() || c == '\\');
         if would_be_normalised
             || text.len() > limits::WEB_URL_MAX
@@ -85,16 +85,16 @@ pub enum ProviderKind {
 /// Where a provider publishes its signing keys.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Jwks {
-    /// At the URL named by the issuer's `/.well-known/openid-configuration`.
+    /// The provider publishes its signing keys at the URL named by the issuer's `/.well-known/openid-configuration`.
     Discovery,
-    /// At this URL.
+    /// The provider publishes its signing keys at this URL.
     Url(WebUrl),
 }
 
 /// The configurable settings of an identity provider.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProviderSettings {
-    /// Unique.
+    /// The provider's name, which is unique among the identity providers.
     pub name: DisplayName,
     pub kind: ProviderKind,
     /// The expected `iss` claim, compared byte for byte.
@@ -109,9 +109,9 @@ pub struct ProviderSettings {
 pub struct IdentityProvider {
     pub id: IdentityProviderId,
     pub settings: ProviderSettings,
-    /// When it was created.
+    /// When the identity provider was created.
     pub created_at: Timestamp,
-    /// When its settings last changed.
+    /// When the identity provider's settings last changed.
     pub updated_at: Timestamp,
 }
 
@@ -119,11 +119,12 @@ pub struct IdentityProvider {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Claim {
     pub name: DisplayName,
-    /// The pattern that its value has to match.
+    /// The pattern that the claim's value has to match.
     pub value: Pattern,
 }
 
-/// The claims that a token must have, all of them. Never empty: any account of a public provider could sign in.
+/// The claims that an ID token must all have. The list is never empty, because any account of a public provider could
+/// otherwise sign in.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Claims(Vec<Claim>);
 
@@ -146,9 +147,11 @@ impl Claims {
         &self.0
     }
 
-    /// How narrow the claims are: the greater, the narrower. The number of claims is compared first, then the narrowness of the
-    /// patterns. Claims that match a subset of the tokens that others match are never ranked below those: they cover every claim
-    /// that the others name, with patterns that are no wider.
+    /// Ranks lists of claims: a greater value matches fewer tokens. The number of claims is compared first, and then
+    /// the specificity of their patterns.
+    ///
+    /// If list A matches a subset of the tokens that list B matches, A never ranks below B. That is because A then has
+    /// every claim of B, with patterns that are no wider.
     pub fn specificity(&self) -> (usize, Specificity) {
         (self.0.len(), self.0.iter().map(|claim| claim.value.specificity()).sum())
     }
@@ -161,9 +164,9 @@ pub struct ClaimRuleSettings {
     pub provider: IdentityProviderId,
     /// The claims that a token must have.
     pub claims: Claims,
-    /// The group of the principals that match.
+    /// The group that a client belongs to if its ID token matches the rule.
     pub group: GroupId,
-    /// Their role in the group.
+    /// The role that a client gets in the group if its ID token matches the rule.
     pub role: Role,
 }
 
@@ -172,11 +175,12 @@ pub struct ClaimRuleSettings {
 pub struct ClaimRule {
     pub id: ClaimRuleId,
     pub settings: ClaimRuleSettings,
-    /// The last change of what a job or person has to prove: the claims, or the provider's issuer, audience or keys.
+    /// The revision (raft log index) at which the rule's claims, or the provider's issuer, audience or keys, last
+    /// changed. Sign-ins from before this revision are no longer accepted.
     pub admission: Revision,
-    /// When it was created.
+    /// When the claim rule was created.
     pub created_at: Timestamp,
-    /// When its settings last changed.
+    /// When the claim rule's settings last changed.
     pub updated_at: Timestamp,
 }
 
@@ -191,7 +195,7 @@ pub struct ProjectRule {
     pub role: Role,
 }
 
-/// The rules of the GitLab instance, at most [`PROJECT_RULES_MAX`].
+/// The rules that map GitLab projects to a group and role, at most [`PROJECT_RULES_MAX`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct ProjectRules(Vec<ProjectRule>);
 
@@ -221,15 +225,17 @@ impl ProjectRules {
     }
 }
 
-/// The GitLab instance whose job tokens are accepted. Its address is always the configured one, never taken from a token.
+/// The GitLab instance whose job tokens are accepted. Its address is always the configured one, never taken from a
+/// token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GitLabInstance {
     pub url: WebUrl,
-    /// Groups and roles of its projects.
+    /// The rules that give the instance's projects a group and a role.
     pub rules: ProjectRules,
-    /// The last change of the URL.
+    /// The revision (raft log index) at which the GitLab URL last changed. Sign-ins of CI jobs from before this
+    /// revision are no longer accepted.
     pub admission: Revision,
-    /// When it last changed.
+    /// When the settings of the GitLab instance last changed.
     pub updated_at: Timestamp,
 }
 

@@ -3,12 +3,14 @@
 use std::collections::HashMap;
 use std::fmt;
 
-/// The name of an object for people: `hub`, or `team-a/hub` if another group has an object of this name too.
+/// The name under which a registry, upstream or token is displayed: `hub`, or `team-a/hub` if another group has an
+/// object of this name too.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Label {
-    /// The path of its group.
+    /// The path of the group that the registry, upstream or token belongs to.
     pub group: String,
-    /// Unique in its group. Objects of one group with the same name get their ID appended: `hub#7`.
+    /// The object's name, made unique within its group. If several objects of a group share a name, each gets its ID
+    /// appended: `hub#7`.
     pub name: String,
     /// Whether another group has an object of this name.
     pub needs_group: bool,
@@ -32,7 +34,8 @@ impl Label {
         objects.iter().map(label).collect()
     }
 
-    /// The name with its group, which does not depend on the objects of other groups.
+    /// The label in the form `group/name`. Unlike the `Display` form, it does not change when another group creates an
+    /// object of the same name.
     pub fn with_group(&self) -> String {
         format!("{}/{}", self.group, self.name)
     }

@@ -13,14 +13,14 @@ pub mod upstream;
 
 use self::cleanup_policy::CleanupPolicy;
 use self::identity_provider::{ClaimRule, GitLabInstance, IdentityProvider};
-use self::prefix::PrefixClaim;
-use self::registry::{Group, Link, Registry};
+use self::registry::PrefixClaim;
+use self::registry::{Group, Link, Registry, RegistryId, UpstreamId};
 use self::token::{ADMIN_TOKEN_NAME, SigningKey, Token};
 use self::upstream::Upstream;
 use crate::epoch::Revision;
 
-/// Limits on the size of the configuration, in bytes of the message that carries it. They are part of a change, because members
-/// with different settings would otherwise decide differently.
+/// Limits on the size of the configuration, in bytes of its protobuf message. The limits travel with each command, so
+/// that all raft members apply the same limits, whatever their local settings are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConfigurationQuota {
     /// Limit for the registries and upstreams of one group.
@@ -29,36 +29,58 @@ pub struct ConfigurationQuota {
     pub total: u64,
 }
 
-/// The whole configuration at one revision.
+/// The whole configuration of the cluster at one revision (raft log index).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Configuration {
     pub revision: Revision,
-    /// By id.
+    /// Sorted by id.
     pub groups: Vec<Group>,
-    /// By id.
+    /// Sorted by id.
     pub registries: Vec<Registry>,
-    /// By prefix.
+    /// Sorted by prefix.
     pub prefixes: Vec<PrefixClaim>,
-    /// By id.
+    /// Sorted by id.
     pub upstreams: Vec<Upstream>,
-    /// By registry, then position.
+    /// Sorted by registry, then by position.
     pub links: Vec<Link>,
-    /// By id.
+    /// Sorted by id.
     pub tokens: Vec<Token>,
-    /// By id.
+    /// Sorted by id.
     pub signing_keys: Vec<SigningKey>,
-    /// By group.
+    /// Sorted by group.
     pub cleanup_policies: Vec<CleanupPolicy>,
-    /// By id.
+    /// Sorted by id.
     pub identity_providers: Vec<IdentityProvider>,
-    /// By id.
+    /// Sorted by id.
     pub claim_rules: Vec<ClaimRule>,
     /// The GitLab instance whose job tokens are accepted.
     pub gitlab: Option<GitLabInstance>,
 }
 
 impl Configuration {
-    /// The admin token. `None` if none was set, or if it was revoked.
+    pub fn registry(&self, id: RegistryId) -> Option<&Registry> {
+        self.registries.iter().find(|registry| registry.id == id)
+    }
+
+    pub fn upstream(&self, id: UpstreamId) -> Option<&Upstream> {
+        self.upstreams.iter().find(|upstream| upstream.id == id)
+    }
+
+    /// The links between a virtual registry and its upstreams, in the order in which the upstreams are asked.
+    pub fn links_of(&self, registry: RegistryId) -> impl Iterator<Item = &Link> {
+        self.links.iter().filter(move |link| link.registry == registry)
+    }
+
+    pub fn registries_using(&self, upstream: UpstreamId) -> impl Iterator<Item = &Registry> {
+        self.links.iter().filter(move |link| link.upstream == upstream).filter_map(|link| self.registry(link.registry))
+    }
+
+    /// Whether a registry of another group uses the upstream.
+    pub fn is_shared(&self, upstream: &Upstream) -> bool {
+        self.registries_using(upstream.id).any(|registry| registry.group != upstream.group)
+    }
+
+    /// The token named `admin` in the first group. `None` if none was set, or if it was revoked.
     pub fn admin_token(&self) -> Option<&Token> {
         let first_group = self.groups.first()?.id;
         self.tokens.iter().find(|token| token.group == first_group && token.name == ADMIN_TOKEN_NAME)

@@ -1,27 +1,29 @@
-//! The address of a virtual registry by name: `ci` in `cache.example/ci/library/python`.
+//! The prefix that selects a virtual registry in an image name: `ci` in `cache.example/ci/library/python`.
 //!
-//! Docker sends a request for `docker.io/bitnami/redis` to its mirror as `/v2/bitnami/redis`, with no sign that it means Docker Hub.
-//! So a prefix that follows from a name is never one that an account at Docker Hub could have.
+//! Docker sends a request for `docker.io/bitnami/redis` to its mirror as `/v2/bitnami/redis`, with no sign that it
+//! means Docker Hub. A prefix `bitnami` would capture that request. So a prefix that is derived from a registry's name
+//! is never a possible account name at Docker Hub.
 
 use std::borrow::Borrow;
 use std::fmt;
 use std::str::FromStr;
 
-use super::registry::RegistryId;
-use crate::epoch::Revision;
 use crate::image::name::RepositoryName;
 
-/// The path of virtual registries by number, which every one has.
+/// The path that addresses a virtual registry by its ID, as in `virtual_registries/container/7`. It works whether or
+/// not the registry also has a named prefix.
 pub const BY_NUMBER: &str = "virtual_registries/container/";
-/// The prefix of the registry that the first start creates.
+/// The path prefix of the virtual registry that is created when the server starts for the first time.
 pub const FIRST: &str = "all";
 const LENGTH_MAX: usize = 100;
-/// The first segments of other paths, and the one host without a dot.
+/// Names that cannot be a prefix: the first segments of the gateway's other URL paths, and `localhost`, which clients
+/// take for a host.
 const RESERVED: [&str; 7] = ["api", "jwt", "localhost", "ui", "v1", "v2", "virtual_registries"];
-/// Docker's own accounts that are shorter than any other may be.
+/// Accounts of Docker itself at Docker Hub. They are shorter than the four characters that other accounts need.
 const SHORT_HUB_ACCOUNTS: [&str; 3] = ["ai", "dhi", "mcp"];
 
-/// One segment of a repository name. It has no dot, which would make it a host.
+/// The first segment of a repository name, which selects a virtual registry. It contains no dot, because clients take a
+/// first segment with a dot for a host.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Prefix(String);
 
@@ -30,25 +32,16 @@ pub struct Prefix(String);
 #[error("must be at most {LENGTH_MAX} lower-case letters and digits, with `-` or `_` between them, and none of {}", RESERVED.join(", "))]
 pub struct PrefixError;
 
-/// A prefix that a registry has, or has had. It leads to that registry, and stays with the group after the registry is deleted.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PrefixClaim {
-    pub prefix: Prefix,
-    /// Not its ID, so that a group that is deleted and created again gets the same prefixes.
-    pub group_path: String,
-    pub registry: RegistryId,
-    pub since: Revision,
-}
-
 impl Prefix {
-    /// The prefix that follows from the name of a registry: `GROUP_NAME`, or in the first group the name alone if that is safe.
+    /// Derives a prefix of the form `<group>_<name>` from the name of a registry. In the cluster's first group, the
+    /// name alone is used, unless it could be an account name at Docker Hub.
     pub fn of_name(group_path: &str, is_first_group: bool, name: &str) -> Option<Self> {
-        // No part has an underscore, so no name spells the prefix of another group.
+        // A slug contains no underscore, so a registry's name cannot imitate the prefix of another group.
         let slug = |text: &str| {
             let words = text.split(|char: char| !char.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
             words.collect::<Vec<_>>().join("-").to_ascii_lowercase()
         };
-        // The first registry of a group has the name of the group.
+        // A group's first registry is named after the group. It gets `GROUP_all` instead of `GROUP_GROUP`.
         let name = if name == group_path { FIRST.to_owned() } else { slug(name) };
         let alone = name.parse::<Self>().ok().filter(|alone| is_first_group && !alone.may_be_hub_account());
         alone.or_else(|| {
@@ -56,12 +49,12 @@ impl Prefix {
         })
     }
 
-    /// Parses the prefix of a setting, which an empty text removes.
+    /// Parses the value of the `prefix` setting. An empty text means that no prefix is set.
     pub fn optional(text: &str) -> Result<Option<Self>, PrefixError> {
         (!text.is_empty()).then(|| text.parse()).transpose()
     }
 
-    /// A Docker ID has 4 to 30 letters and digits.
+    /// Whether this could be the name of an account at Docker Hub. A Docker ID has 4 to 30 letters and digits.
     pub fn may_be_hub_account(&self) -> bool {
         (4..=30).contains(&self.0.len()) && !self.0.contains(['-', '_']) || SHORT_HUB_ACCOUNTS.contains(&self.as_str())
     }

@@ -57,7 +57,7 @@ numeric_id!(
 );
 
 numeric_id!(
-    /// A key that signs issued JWTs: their `kid`.
+    /// Identifies a key that signs the JWTs that Roadstead issues. It is the `kid` of those JWTs.
     SigningKeyId
 );
 numeric_id!(
@@ -65,7 +65,7 @@ numeric_id!(
     IdentityProviderId
 );
 numeric_id!(
-    /// A claim rule.
+    /// A rule that maps the claims of an ID token to a group and role.
     ClaimRuleId
 );
 
@@ -160,46 +160,61 @@ impl FromStr for GroupRef {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Group {
     pub id: GroupId,
-    /// Its path, such as `default` or `platform/ci`.
+    /// The path of the group, such as `default` or `platform/ci`.
     pub path: String,
-    /// When it was created.
+    /// When the group was created.
     pub created_at: Timestamp,
 }
 
 /// A virtual registry: one pull address for an ordered list of upstreams.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Registry {
-    /// The id in the pull path.
+    /// The registry's ID, which clients can pull by: `virtual_registries/container/<id>`.
     pub id: RegistryId,
     pub group: GroupId,
-    /// Unique within the group.
+    /// The registry's name, which is unique within its group.
     pub name: String,
-    /// Free text.
+    /// A free-text description of the registry.
     pub description: Option<String>,
-    /// Its address by name. `None` if none follows from its name, or if that one is taken.
+    /// The prefix that selects this registry in image names. `None` if no valid prefix can be derived from the
+    /// registry's name, or if the derived one is taken.
     pub prefix: Option<Prefix>,
-    /// The prefix that an admin has set in place of the one that follows from the name.
+    /// The prefix that an admin has set, which overrides the one derived from the name.
     pub chosen_prefix: Option<Prefix>,
-    /// Whether a name of one word that no upstream has means `library/…` at Docker Hub.
+    /// Whether a one-word name such as `python` falls back to `library/python` at Docker Hub if no upstream has it.
     pub official_images: bool,
     /// Whether pulls without a token are allowed.
     pub anonymous_pull: bool,
     /// Images that are downloaded regularly, before a client pulls them.
     pub warm_up: Option<WarmUp>,
     pub rules: RegistryRules,
-    /// The revision at which its links, their order or the rules of its upstreams last changed. Routes stored earlier are invalidated.
+    /// The revision (raft log index) at which the registry's upstreams, their order or their rules last changed. A
+    /// change invalidates the cached records of which upstream serves each tag.
     pub routing: Revision,
-    /// When it was created.
+    /// When the registry was created.
     pub created_at: Timestamp,
-    /// When its settings last changed.
+    /// When the registry's settings last changed.
     pub updated_at: Timestamp,
 }
 
 impl WarmUp {
-    /// Whether both download the same images at the same interval, whatever their last runs were.
+    /// Whether both schedules download the same images and platforms at the same interval. Their last runs are not
+    /// compared.
     pub fn has_settings_of(&self, other: &Self) -> bool {
         self.images == other.images && self.platforms == other.platforms && self.every_hours == other.every_hours
     }
+}
+
+/// Reserves a current or former prefix of a virtual registry. Pulls with the prefix go to that registry. After the
+/// registry is deleted, the prefix stays reserved for its group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PrefixClaim {
+    pub prefix: Prefix,
+    /// The group is identified by its path and not by its ID, so that a group that is deleted and created again gets
+    /// the same prefixes.
+    pub group_path: String,
+    pub registry: RegistryId,
+    pub since: Revision,
 }
 
 impl Registry {
@@ -234,7 +249,7 @@ pub struct Link {
     pub id: LinkId,
     pub registry: RegistryId,
     pub upstream: UpstreamId,
-    /// From 1, without gaps; the upstream at 1 is asked first.
+    /// The upstream's position in the registry, from 1 and without gaps. The upstream at 1 is asked first.
     pub position: u32,
 }
 

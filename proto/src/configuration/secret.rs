@@ -13,7 +13,7 @@ impl Secret {
         Self(Zeroizing::new(text.into()))
     }
 
-    /// The secret text. Call it only where the secret is used.
+    /// Returns the secret in plain text. Call this method only where the plain text is needed.
     pub fn expose(&self) -> &str {
         &self.0
     }
@@ -25,12 +25,12 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// A secret encrypted at rest (AES-256-GCM) with a key that is not in the metadata. The metadata store only sees this form;
-/// gateways encrypt and decrypt.
+/// A secret encrypted at rest (AES-256-GCM) with a key that is not in the metadata. The metadata store only sees this
+/// form; gateways encrypt and decrypt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SealedSecret {
-    /// Identifies the encryption key: the first 8 bytes of the key's SHA-256, so that a key rotation can tell the old key from
-    /// the new.
+    /// Identifies the encryption key: the first 8 bytes of the key's SHA-256, so that a key rotation can tell the old
+    /// key from the new.
     pub key_id: [u8; 8],
     /// The nonce, unique per encryption.
     pub nonce: [u8; 12],

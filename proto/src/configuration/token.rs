@@ -40,34 +40,34 @@ pub struct Token {
     pub id: TokenId,
     pub name: String,
     pub hash: TokenHash,
-    /// The group that it is limited to; ignored for admins.
+    /// The group that the token is limited to; ignored for admins.
     pub group: GroupId,
     pub role: Role,
-    /// When it was issued.
+    /// When the token was issued.
     pub created_at: Timestamp,
-    /// When it expires; `None` means never.
+    /// When the token expires; `None` means never.
     pub expires_at: Option<Timestamp>,
 }
 
-/// A token's use since the last report.
+/// The latest use of an access token, which a gateway reports to the metadata nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TokenUse {
     pub token: TokenId,
-    /// When it was last used.
+    /// When the token was last used.
     pub used_at: Timestamp,
 }
 
-/// An Ed25519 key pair that signs issued JWTs. Every gateway has all of them, because one gateway verifies what another one
-/// signed.
+/// An Ed25519 key pair that signs the JWTs that Roadstead issues. Every gateway has all key pairs, because one gateway
+/// verifies what another one signed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SigningKey {
-    /// The `kid` of the JWTs that it signs.
+    /// The ID of the signing key. It is the `kid` of the JWTs that the key signs.
     pub id: SigningKeyId,
     /// The private key; only gateways can decrypt it.
     pub sealed: SealedSecret,
     pub public: [u8; 32],
-    /// When it was added. The newest key that is not retired signs.
+    /// When the key was added. New JWTs are signed with the newest key that is still in use.
     pub created_at: Timestamp,
-    /// Since when it no longer signs. JWTs that it signed before are valid until they expire.
+    /// When the key was retired and stopped signing. JWTs that it signed earlier are valid until they expire.
     pub retired_at: Option<Timestamp>,
 }

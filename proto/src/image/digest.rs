@@ -23,8 +23,9 @@ impl Algorithm {
         }
     }
 
-    /// The implementation is ring's. Without SHA extensions it is nearly twice as fast as `sha2`, and hashing limits the speed of
-    /// a cold pull there. With them it is the fastest too.
+    /// The hash function from the `ring` crate, chosen because hashing can limit the speed of an uncached pull. On CPUs
+    /// without SHA extensions, `ring` is nearly twice as fast as the `sha2` crate. It is also the fastest on CPUs that
+    /// have them.
     fn implementation(self) -> &'static digest::Algorithm {
         match self {
             Self::Sha256 => &digest::SHA256,

@@ -1,15 +1,15 @@
-//! The `image` parameter of the audit log and of the statistics.
+//! Filters the audit log and the statistics by image, as their query parameter `image` requests.
 
 use std::str::FromStr;
 
 use super::pattern::{Pattern, PatternError};
 
-/// Selects images.
+/// A filter for image references of the form `repository:tag` or `repository@digest`.
 ///
-/// - With a `*`: a pattern of the repository's name, or of the whole `repository:tag` or `repository@digest`.
-/// - With a `:`: the end of the whole, starting after a `/`. `python:3.11` matches `library/python:3.11`, and not
-///   `python:3.11-slim`.
-/// - Otherwise: a substring of the whole, ignoring case.
+/// - A text with `*` is a pattern for the repository name, or for the whole reference.
+/// - A text with `:` matches the end of the reference, starting after a `/`. `python:3.11` matches
+///   `library/python:3.11`, and not `python:3.11-slim`.
+/// - Any other text matches as a substring of the reference, ignoring case.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageFilter {
     text: String,
@@ -20,7 +20,7 @@ pub struct ImageFilter {
 enum ImageFilterKind {
     Pattern(Pattern),
     Suffix,
-    /// In lower case.
+    /// The text to search for, in lower case.
     Substring(String),
 }
 
@@ -51,7 +51,8 @@ impl FromStr for ImageFilter {
     type Err = PatternError;
 
     fn from_str(text: &str) -> Result<Self, PatternError> {
-        // Parsed as a pattern in any case, so that the same limits apply to every filter.
+        // Even a text without wildcards is parsed as a pattern, so that the limits on length and characters apply to
+        // every filter.
         let pattern: Pattern = text.parse()?;
         let kind = if text.contains('*') {
             ImageFilterKind::Pattern(pattern)

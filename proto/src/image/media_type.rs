@@ -27,7 +27,7 @@ pub const OCTET_STREAM: &str = "application/octet-stream";
 /// JSON, as used by the distribution API's own documents.
 pub const JSON: &str = "application/json";
 
-/// The `Accept` header for manifests. Some upstreams answer 404 if it does not name the type that they have.
+/// The `Accept` header for manifests. Some upstreams answer 404 if the header does not list the manifest's media type.
 pub const MANIFEST_ACCEPT: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
      application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json, */*";
 
@@ -92,7 +92,8 @@ mod tests {
     }
 
     proptest! {
-        /// A stored media type is safe in a header: it has no line breaks, and no bytes that a peer may interpret differently.
+        /// A stored media type is safe in a header: it has no line breaks, and no bytes that a peer may interpret
+        /// differently.
         #[test]
         fn a_media_type_is_one_line_of_ascii(text in "[ -~]{0,20}|[a/;= \\r\\n\\x00\\x7fé]{0,8}|[a ]{253,258}") {
             let expected = text.is_ascii() && !text.chars().any(char::is_control) && text.trim_start() == text;

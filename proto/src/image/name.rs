@@ -46,17 +46,17 @@ impl RepositoryName {
         &self.0
     }
 
-    /// Whether it is a single component, without a namespace.
+    /// Whether the name has no `/`, such as `alpine`.
     pub fn has_one_segment(&self) -> bool {
         !self.0.contains('/')
     }
 
-    /// The name of an official image at Docker Hub, if this is a name of one word.
+    /// `library/<name>`: the name as an official image of Docker Hub. `None` if the name has more than one segment.
     pub fn official(&self) -> Option<Self> {
         self.has_one_segment().then(|| format!("library/{self}").parse().ok())?
     }
 
-    /// `prefix/self`.
+    /// Returns the name `<prefix>/<self>`. Fails if that name is too long.
     pub fn with_prefix(&self, prefix: &RepositoryName) -> Result<Self, NameError> {
         format!("{prefix}/{self}").parse()
     }
@@ -74,7 +74,8 @@ impl FromStr for RepositoryName {
     }
 }
 
-/// Components separated by slashes, each `[a-z0-9]+((\.|_|__|-+)[a-z0-9]+)*`. One pass, because every pull checks a name.
+/// Whether the text is components separated by slashes, each `[a-z0-9]+((\.|_|__|-+)[a-z0-9]+)*`. It is checked in a
+/// single pass, because every pull checks a name.
 fn is_repository_name(text: &str) -> bool {
     #[derive(Clone, Copy, PartialEq, Eq)]
     enum Previous {
@@ -100,19 +101,21 @@ fn is_repository_name(text: &str) -> bool {
     previous == Previous::Word
 }
 
-/// The end of the tag under which Roadstead caches the list of referrers. Upstreams are never asked for it.
+/// The suffix of the internal tag `sha256-<hex>.referrers`, under which Roadstead caches a manifest's list of
+/// referrers. Upstreams are never asked for that tag.
 const REFERRERS: &str = ".referrers";
-/// The ends of the tags of cosign's older scheme: signatures, attestations and bills of materials.
+/// The suffixes of the tags in cosign's older scheme: signatures, attestations and bills of materials.
 const COSIGN: [&str; 3] = [".sig", ".att", ".sbom"];
 
-/// A *signature tag* is named after the digest of another manifest, its subject: `sha256-<hex>` for the fallback tag of referrers,
-/// or that with one of the ends above.
+/// A *signature tag* is named after the digest of another manifest, which is called its subject. It is `sha256-<hex>`
+/// (the fallback tag for referrers), optionally followed by `.referrers`, `.sig`, `.att` or `.sbom`.
 impl Tag {
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The tag under which registries without the referrers API keep the list (distribution specification, "Referrers Tag Schema").
+    /// The tag under which registries without the referrers API keep the referrers of `subject` (distribution
+    /// specification, "Referrers Tag Schema").
     pub fn referrers_fallback(subject: &Digest) -> Self {
         Self(format!("{}-{:.64}", subject.algorithm().name(), subject.hex()).into())
     }
@@ -122,13 +125,14 @@ impl Tag {
         Self::signatures(subject).next()
     }
 
-    /// All signature tags of a manifest.
+    /// All tags under which signatures, attestations or referrers of the manifest `subject` may be cached.
     pub fn signatures(subject: &Digest) -> impl Iterator<Item = Self> + use<> {
         let start = format!("{}-{}", subject.algorithm().name(), subject.hex());
         [REFERRERS, ""].into_iter().chain(COSIGN).filter_map(move |end| format!("{start}{end}").parse().ok())
     }
 
-    /// The subject, if this is a signature tag.
+    /// For a signature tag such as `sha256-<hex>.sig`, the digest of the manifest that it belongs to. `None` for any
+    /// other tag.
     pub fn subject(&self) -> Option<Digest> {
         let (hex, end) = self.0.strip_prefix("sha256-")?.split_at_checked(64)?;
         format!("sha256:{hex}").parse().ok().filter(|_| end.is_empty() || end == REFERRERS || COSIGN.contains(&end))

@@ -44,7 +44,8 @@ impl Namespace {
         Self(DOCKER_HUB[0].into())
     }
 
-    /// Parses a text that container engines take for a host at the start of an image name: it has a dot or a port, or is `localhost`.
+    /// Parses a text that container engines take for a host at the start of an image name: it has a dot or a port, or
+    /// is `localhost`.
     ///
     /// # Errors
     /// For any other text.
@@ -52,15 +53,15 @@ impl Namespace {
         if text.contains(['.', ':']) || text == "localhost" { text.parse() } else { Err(NamespaceError) }
     }
 
-    /// Parses the host of a setting, which an empty text removes.
+    /// Parses a setting that names a host. An empty text means that no host is set.
     ///
     /// # Errors
-    /// If the text is no host.
+    /// If the text is not a valid host.
     pub fn optional(text: &str) -> Result<Option<Self>, NamespaceError> {
         (!text.is_empty()).then(|| text.parse()).transpose()
     }
 
-    /// Whether a URL has this host, and this port if there is one.
+    /// Whether `url` has this host. If this name includes a port, the URL must have that port too.
     pub fn is_host_of(&self, url: &Url) -> bool {
         let host = url.host_str().unwrap_or_default();
         *self.0 == *host || *self.0 == format!("{host}:{}", url.port_or_known_default().unwrap_or_default())

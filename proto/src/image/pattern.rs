@@ -1,4 +1,5 @@
-//! Wildcard patterns: `*` matches any characters within a segment, `**` any characters at all. Segments are separated by `/`.
+//! Wildcard patterns: `*` matches any characters within a segment, `**` any characters at all. Segments are separated
+//! by `/`.
 
 use std::cell::OnceCell;
 use std::cmp::Reverse;
@@ -8,7 +9,7 @@ use std::str::FromStr;
 
 use crate::limits;
 
-/// A pattern of images, tags, projects or claims.
+/// A wildcard pattern for image names, tags, CI project paths or the values of JWT claims.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Pattern {
     text: String,
@@ -22,8 +23,8 @@ pub struct Pattern {
 #[derive(Debug)]
 pub struct PatternInput<'a> {
     text: &'a [u8],
-    /// For each of the 256 byte values, a bitmap of its positions in the text, in 64-bit words. Built on demand, because most
-    /// patterns already fail at their literal start.
+    /// For each of the 256 byte values, a bitmap of its positions in the text, in 64-bit words. Built on demand,
+    /// because most patterns already fail at their literal start.
     positions: OnceCell<Vec<u64>>,
 }
 
@@ -41,7 +42,7 @@ enum PatternToken {
 pub enum PatternError {
     #[error("can't be blank")]
     Blank,
-    /// Longer than allowed.
+    /// The pattern is longer than allowed.
     #[error("is too long (maximum is {0} characters)")]
     Long(usize),
     /// More than two consecutive stars.
@@ -52,8 +53,8 @@ pub enum PatternError {
     Character,
 }
 
-/// How narrow a pattern is: the greater, the narrower. The number of literal characters is compared first, then fewer `**`, then
-/// fewer `*`. A pattern that matches a subset of another pattern's texts is never ranked below it.
+/// How narrow a pattern is: the greater, the narrower. The number of literal characters is compared first, then fewer
+/// `**`, then fewer `*`. A pattern that matches a subset of another pattern's texts is never ranked below it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Specificity {
     literal: usize,
@@ -61,8 +62,8 @@ pub struct Specificity {
     stars: Reverse<usize>,
 }
 
-/// The specificity of a list of patterns that all have to match. If each pattern is at least as narrow as its counterpart in
-/// another list of the same length, the sum is not lower.
+/// Adds up the specificities of several patterns that must all match. Replacing one of the patterns by a narrower one
+/// never lowers the sum.
 impl Sum for Specificity {
     fn sum<I: Iterator<Item = Self>>(patterns: I) -> Self {
         let zero = Self { literal: 0, double_stars: Reverse(0), stars: Reverse(0) };
@@ -80,7 +81,7 @@ impl Pattern {
         &self.text
     }
 
-    /// Whether it has no wildcards, and so matches one text only.
+    /// Whether the pattern has no wildcards, and so matches one text only.
     pub fn is_exact(&self) -> bool {
         self.start == self.tokens.len()
     }
@@ -89,19 +90,21 @@ impl Pattern {
         self.specificity
     }
 
-    /// Whether it matches `text`.
+    /// Whether the pattern matches `text`.
     pub fn matches(&self, text: &str) -> bool {
         self.matches_input(&PatternInput::new(text))
     }
 
-    /// Like [`Pattern::matches`], for a text that is matched against many patterns.
+    /// Whether the pattern matches a prepared text. Faster than [`Pattern::matches`] if one text is matched against
+    /// many patterns.
     pub fn matches_input(&self, input: &PatternInput<'_>) -> bool {
         let start = &self.text.as_bytes()[..self.start];
         let rest = &self.tokens[self.start..];
         if self.is_exact() {
             return input.text == start;
         }
-        // For texts of up to 255 bytes, such as names and tags, the bitmap fits into registers.
+        // A text of up to 255 bytes, such as a name or a tag, needs at most four 64-bit words for its bitmap of
+        // positions. These cases use arrays, which fit into registers.
         input.text.starts_with(start)
             && match input.words() {
                 1 => input.is_reached(start.len(), rest, [0; 1]),
@@ -151,7 +154,8 @@ impl<'a> PatternInput<'a> {
         Self { text: text.as_bytes(), positions: OnceCell::new() }
     }
 
-    /// Number of words of a bitmap with one bit for each byte and one for the end.
+    /// The number of 64-bit words in a bitmap with one bit for each byte of the text, and one for its end. Three is
+    /// rounded up to four, so that the matcher needs fewer array sizes.
     fn words(&self) -> usize {
         match self.text.len() / 64 + 1 {
             3 => 4,
@@ -159,7 +163,7 @@ impl<'a> PatternInput<'a> {
         }
     }
 
-    /// The bitmap of the positions of a byte.
+    /// A bitmap of `words` 64-bit words, with a bit set for each position at which the text has `byte`.
     fn positions(&self, byte: u8, words: usize) -> &[u64] {
         let positions = self.positions.get_or_init(|| {
             let mut positions = vec![0; 256 * words];
@@ -171,12 +175,12 @@ impl<'a> PatternInput<'a> {
         &positions[usize::from(byte) * words..][..words]
     }
 
-    /// Whether the tokens match the text from a position to its end. `reached` must be all zero, with as many words as the text's
-    /// bitmap.
+    /// Whether `tokens` match the text from position `from` to its end. `reached` must be all zero, with as many words
+    /// as the text's bitmap.
     ///
-    /// The bitmap holds every position that can be reached by the tokens so far, and each token moves all of them at once. So a
-    /// token takes some nanoseconds for any pattern and text. This matters because up to fifty rules are evaluated on every pull,
-    /// and a backtracking matcher takes a hundred times as long on hostile patterns.
+    /// `reached` has one bit for every text position that the tokens so far can reach, and each token advances all
+    /// these positions at once. So a token takes some nanoseconds for any pattern and text. This matters because all
+    /// rules are evaluated on every pull, and a backtracking matcher is a hundred times slower on hostile patterns.
     fn is_reached(&self, from: usize, tokens: &[PatternToken], mut reached: impl AsMut<[u64]>) -> bool {
         let reached = reached.as_mut();
         let words = reached.len();
@@ -196,7 +200,7 @@ impl<'a> PatternInput<'a> {
     }
 }
 
-/// Advances by one position where the text has the byte.
+/// Matches a literal byte: keeps the reached positions that are in `positions`, and advances them by one.
 fn step(reached: &mut [u64], positions: &[u64]) {
     let mut carry = 0;
     for (word, positions) in reached.iter_mut().zip(positions) {
@@ -206,7 +210,7 @@ fn step(reached: &mut [u64], positions: &[u64]) {
     }
 }
 
-/// Reaches every position from the first reached one on.
+/// Matches `**`: marks every position from the first reached one on as reached.
 fn fill(reached: &mut [u64]) {
     let mut has_started = false;
     for word in reached {
@@ -216,8 +220,9 @@ fn fill(reached: &mut [u64]) {
     }
 }
 
-/// Extends each position up to the next slash. When a bit is added to a run of ones, the carry moves past the end of the run: the
-/// bits that differ from the run are the positions passed.
+/// Matches `*`: extends each reached text position up to the next slash. The positions without a slash form runs of
+/// ones. Adding a reached bit to such a run carries to its end, so the bits that change are the positions that `*` can
+/// cover.
 fn fill_segments(reached: &mut [u64], slashes: &[u64]) {
     let mut carry = false;
     for (word, slashes) in reached.iter_mut().zip(slashes) {
@@ -229,7 +234,8 @@ fn fill_segments(reached: &mut [u64], slashes: &[u64]) {
     }
 }
 
-/// Any printable text: the patterns for claims and projects.
+/// Accepts any text without control characters, because patterns for JWT claims and project paths need any printable
+/// character.
 impl FromStr for Pattern {
     type Err = PatternError;
 

@@ -1,7 +1,7 @@
 //! Images as people name them: in commands, Kubernetes manifests, compose files and pull commands.
 //!
-//! `docker.io/nginx:1.27` and `docker pull docker.io/library/nginx:1.27` are the same image. A name without a host means what a pull
-//! of it from a virtual registry gets.
+//! `docker.io/nginx:1.27` and `docker pull docker.io/library/nginx:1.27` are the same image. A name without a host is
+//! not assumed to be at Docker Hub: it means the image that a virtual registry serves under that name.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,7 +11,8 @@ use super::namespace::Namespace;
 use crate::configuration::prefix::BY_NUMBER;
 use crate::configuration::registry::RegistryId;
 
-/// Options of `pull` and `run` that take no value. The word after any other option may be a password.
+/// Options of `docker pull`, `docker run` and similar commands that take no value. The word after any other option is
+/// treated as its value, which may be a password.
 const SWITCHES: [&str; 18] = [
     "--rm",
     "--privileged",
@@ -36,13 +37,14 @@ const SWITCHES: [&str; 18] = [
 /// A parsed image reference.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageReference {
-    /// The virtual registry, if the image is pulled from Roadstead by its path.
+    /// The virtual registry that the reference names, by a path such as `virtual_registries/container/1/` or by the
+    /// registry's name prefix.
     pub registry: Option<RegistryId>,
     /// The host, such as `quay.io`.
     pub namespace: Option<Namespace>,
-    /// With `library/` only if the text has it, or names Docker Hub.
+    /// `library/` is added to a one-word name only if the reference names Docker Hub as its host.
     pub repository: RepositoryName,
-    /// A digest takes precedence over a tag.
+    /// The tag or digest. If the text has both, this is the digest.
     pub reference: Option<Reference>,
 }
 
@@ -56,7 +58,9 @@ pub(crate) fn takes_value(word: &str) -> bool {
     word.starts_with('-') && !word.contains('=') && !SWITCHES.contains(&word)
 }
 
-/// The image that a command of a container client pulls; a description if it names none or several, so that its passwords are not repeated. Any other text is returned as it is.
+/// Extracts the image from a pull command such as `docker pull nginx`. If the command names no image or several, a
+/// fixed description is returned, because the command may contain a password. A text that is not a pull command is only
+/// trimmed.
 pub fn without_command(text: &str) -> &str {
     let words: Vec<&str> = text.split_whitespace().map(|word| word.trim_matches(['"', '\''])).collect();
     if let Some(image) = words.iter().find_map(|word| word.strip_prefix("docker://").or(word.strip_prefix("oci://"))) {
@@ -70,13 +74,14 @@ pub fn without_command(text: &str) -> &str {
     }
 }
 
-/// The part of an image's name that a registry sees: without a pull command, a host and the path of a virtual registry. The
-/// text may be a pattern.
+/// Removes a surrounding pull command, the host, and the path of a virtual registry from an image name. The text may
+/// contain wildcards.
 pub fn without_registry(text: &str) -> &str {
     split(without_command(text)).map_or(text, |(_, _, name)| name)
 }
 
-/// Splits off the virtual registry or the host.
+/// Splits an image name into the virtual registry in its path, its host, and the rest. At most one of the first two is
+/// set. `None` if the path of the virtual registry is malformed.
 fn split(image: &str) -> Option<(Option<RegistryId>, Option<Namespace>, &str)> {
     if let Some((_, path)) = image.split_once(BY_NUMBER) {
         let (registry, name) = path.split_once('/')?;
@@ -113,13 +118,15 @@ impl FromStr for ImageReference {
 }
 
 impl ImageReference {
-    /// The tag or digest that a client pulls.
+    /// The tag or digest of the reference, or the tag `latest` if it has neither.
     pub fn reference_or_latest(&self) -> Reference {
         let latest = || Reference::Tag("latest".parse::<Tag>().expect("it is a tag"));
         self.reference.clone().unwrap_or_else(latest)
     }
 
-    /// Reads the first segment of the repository as a prefix, if `registry_of` knows it. For names whose host is that of Roadstead.
+    /// Resolves a name such as `team/alpine`, whose first segment selects a virtual registry, into that registry and
+    /// the repository `alpine`. `None` if `registry_of` does not know the segment. Use it only if the reference's host
+    /// is Roadstead itself.
     pub fn with_prefix(&self, registry_of: impl FnOnce(&str) -> Option<RegistryId>) -> Option<Self> {
         let (prefix, rest) = self.repository.as_str().split_once('/').filter(|_| self.registry.is_none())?;
         let registry = Some(registry_of(prefix)?);
@@ -129,14 +136,23 @@ impl ImageReference {
 
 impl fmt::Display for ImageReference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.registry.iter().try_for_each(|registry| write!(f, "{BY_NUMBER}{registry}/"))?;
-        self.namespace.iter().try_for_each(|host| write!(f, "{host}/"))?;
+        if let Some(registry) = &self.registry {
+            write!(f, "{BY_NUMBER}{registry}/")?;
+        }
+        if let Some(host) = &self.namespace {
+            write!(f, "{host}/")?;
+        }
         match &self.reference {
             Some(Reference::Tag(tag)) => write!(f, "{}:{tag}", self.repository),
             Some(Reference::Digest(digest)) => write!(f, "{}@{digest}", self.repository),
             None => self.repository.fmt(f),
         }
     }
+}
+
+/// Joins a repository and a tag or digest to `repository:tag` or `repository@digest`.
+pub fn with_reference(repository: &str, reference: &str) -> String {
+    format!("{repository}{}{reference}", if reference.contains(':') { '@' } else { ':' })
 }
 
 #[cfg(test)]

@@ -1,10 +1,8 @@
 //! Commands that change the metadata.
 
-use std::time::Duration;
-
 use crate::cache::entry::{EntryRef, ObjectKey, Route, TagKey, Touch};
 use crate::cache::lease::{AccessByHead, AcquireRequest, Completion, LeaseKey, SessionId};
-use crate::cache::object::{EvictObjects, SizedObject};
+use crate::cache::object::{EvictObjects, ProtectedImages, SizedObject};
 use crate::configuration::ConfigurationQuota;
 use crate::configuration::cleanup_policy::{Cadence, CleanupSettings, KeepDays};
 use crate::configuration::identity_provider::{ClaimRuleSettings, ProjectRules, ProviderSettings, WebUrl};
@@ -27,7 +25,7 @@ use crate::time::Timestamp;
 /// A command with the time at which it was proposed. This is what the raft log carries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proposal {
-    /// The proposing node's clock.
+    /// When the command was proposed, by the clock of the proposing node.
     pub at: Timestamp,
     pub command: Command,
 }
@@ -35,20 +33,24 @@ pub struct Proposal {
 /// Every change of the metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
-    /// Applies `command` only if the configuration then stays within `quota`, and opens no upstream that it must not open.
+    /// Applies `command`, unless the configuration would then exceed `quota`. Also refused if anonymous clients could
+    /// then pull from another group's upstream, unless `open_shared_upstreams` is set.
     Within {
         quota: ConfigurationQuota,
-        /// Whether an admin decided that the command lets clients without a token pull from an upstream of another group.
+        /// Whether an admin has confirmed that anonymous clients may pull from an upstream of another group.
         open_shared_upstreams: bool,
         command: Box<Command>,
     },
-    /// Creates the first group, registry and upstreams; does nothing where a registry exists.
+    /// Creates the initial configuration: the first group, with one virtual registry and its upstreams. Does nothing if
+    /// a registry already exists.
     Bootstrap(Bootstrap),
     /// Creates a group without registries.
     CreateGroup(GroupPath),
-    /// Removes a group and its cleanup policy. Refused while it has anything else, and for the first group.
+    /// Removes a group (a tenant) and its cleanup policy. Refused for the initial group, and while the group still has
+    /// registries, upstreams, tokens or rules for CI jobs.
     DeleteGroup(GroupId),
-    /// Frees a prefix that no registry has any longer.
+    /// Lets other groups use a name prefix that no registry has any longer. A prefix is the first segment of an image
+    /// name, and selects a virtual registry.
     ReleasePrefix(Prefix),
     /// Creates a registry, and its group if `create_group` is set and the group does not exist.
     CreateRegistry(CreateRegistry),
@@ -58,13 +60,13 @@ pub enum Command {
     DeleteRegistry(RegistryId),
     /// Invalidates the cache entries of the upstreams that only this registry uses.
     PurgeRegistry(RegistryId),
-    /// Creates an upstream in the registry's group, and links it as the last one.
+    /// Creates an upstream in the group of a virtual registry, and appends it to that registry's list of upstreams.
     CreateUpstream {
-        /// The registry to link it to.
+        /// The virtual registry that gets the new upstream.
         registry: RegistryId,
         settings: UpstreamSettings,
-        /// Most upstreams of a registry. The proposer's setting travels with the command, so that every replica decides by the
-        /// same number.
+        /// The limit on the registry's upstreams. It is part of the command, so that all raft members apply the same
+        /// limit.
         at_most: usize,
     },
     /// Creates an upstream that no registry uses yet.
@@ -72,69 +74,73 @@ pub enum Command {
         group: GroupId,
         settings: UpstreamSettings,
     },
-    /// Replaces the settings of an upstream. Another URL or user name raises its epoch.
+    /// Replaces the settings of an upstream. A new URL or user name invalidates its cache entries.
     UpdateUpstream {
         id: UpstreamId,
         settings: UpstreamSettings,
-        /// Refuses the command if the upstream changed after this time, so that concurrent edits do not overwrite each other.
+        /// Refuses the command if the upstream changed after this time, so that concurrent edits do not overwrite each
+        /// other.
         if_updated_at: Option<Timestamp>,
     },
-    /// Removes an upstream and its links. Its cache entries are no longer visible.
+    /// Removes an upstream, also from all virtual registries that use it. Its cache entries are no longer visible.
     DeleteUpstream(UpstreamId),
-    /// Links an upstream to a further registry, as the last one.
+    /// Appends an existing upstream to the list of upstreams of a virtual registry.
     Link {
         registry: RegistryId,
         upstream: UpstreamId,
-        /// Most upstreams of a registry.
+        /// Most upstreams that the registry may have.
         at_most: usize,
-        /// Whether they may belong to different groups.
+        /// Whether the registry and the upstream may belong to different groups.
         across_groups: bool,
     },
-    /// Gives a registry exactly these upstreams. Those that it has keep their links.
+    /// Replaces the ordered list of a virtual registry's upstreams. An upstream that stays in the list keeps its
+    /// `LinkId`.
     ReplaceLinks {
         registry: RegistryId,
-        /// In lookup order.
+        /// The new upstreams, in the order in which they are asked for an image.
         upstreams: Vec<UpstreamId>,
-        /// Most upstreams of a registry.
+        /// Most upstreams that the registry may have.
         at_most: usize,
         /// Whether an upstream of another group may be added.
         across_groups: bool,
     },
-    /// Moves a link. The links between its old and its new position shift by one.
+    /// Moves an upstream to another position in a virtual registry's list. The upstreams between the old and the new
+    /// position shift by one.
     MoveLink {
         id: LinkId,
-        /// From 1; past the end means last.
+        /// The new position, from 1. A position past the end means last.
         position: u32,
     },
-    /// Removes a link, but not the upstream.
+    /// Removes an upstream from one virtual registry's list. The upstream itself is not deleted.
     Unlink(LinkId),
     /// Invalidates all cache entries of an upstream.
     PurgeUpstream(UpstreamId),
-    /// Removes one cache entry. The result of a fetch that is already running is discarded.
+    /// Removes one cache entry. If that entry is being downloaded right now, the result of the download is discarded.
     PurgeEntry(EntryRef),
-    /// Creates the token with this name, or replaces it.
+    /// Creates an access token, or replaces the one that has the same name.
     PutToken(PutToken),
-    /// Replaces the admin token, and everything issued for it. Refused for a hash that was the admin token before.
+    /// Replaces the admin token. Credentials that were issued for the old token become invalid. Refused if the new hash
+    /// is that of a former admin token.
     SetAdminToken(TokenHash),
-    /// Ends a session of the web interface. May be repeated.
+    /// Ends a session of the web interface. The command is idempotent.
     SignOut {
         /// The token or person that signed in.
         owner: String,
-        /// When the session expires. It tells the sessions of an owner apart.
+        /// When the session expires. This time also distinguishes the sessions of one owner.
         ends_at: Timestamp,
     },
     CreateToken(CreateToken),
-    /// Removes a token. The token, and everything issued for it, is no longer accepted.
+    /// Removes an access token. Neither it nor the JWTs that were issued in exchange for it are accepted any longer.
     RevokeToken(TokenId),
     /// Records when tokens were last used. Unknown tokens are ignored.
     RecordTokenUses(Vec<TokenUse>),
-    /// Adds a signing key, and removes those that were retired longer than
+    /// Adds a key for signing JWTs. Also removes the keys that stopped signing more than
     /// [`SIGNING_KEY_KEPT`](crate::limits::SIGNING_KEY_KEPT) ago.
     AddSigningKey {
         /// The encrypted private key.
         sealed: SealedSecret,
         public: [u8; 32],
-        /// The newest key that the proposer knows. If several gateways find no key at once, only one of them adds one.
+        /// The newest key that the proposer knows, so that only one key is added if several gateways try at once.
         newest: Option<SigningKeyId>,
     },
     /// Stops a signing key from signing new tokens.
@@ -145,12 +151,13 @@ pub enum Command {
         /// The encrypted private key.
         sealed: SealedSecret,
     },
-    /// Replaces the password of an upstream by the same password, encrypted under another secret key. Cache entries stay valid.
+    /// Replaces the password of an upstream by the same password, encrypted under another secret key. Cache entries
+    /// stay valid.
     ResealCredentials {
         upstream: UpstreamId,
         /// The encrypted password.
         password: SealedSecret,
-        /// Identity of the credentials, which depends on the secret key too.
+        /// The new fingerprint of the credentials. It is derived with the secret key, so it changes with that key.
         id: CredentialId,
         /// Refuses the command if the upstream changed after this time: the password may have been replaced.
         if_updated_at: Timestamp,
@@ -160,17 +167,17 @@ pub enum Command {
         /// The provider to replace; `None` creates one.
         id: Option<IdentityProviderId>,
         settings: ProviderSettings,
-        /// Most identity providers.
+        /// The limit on the number of identity providers.
         at_most: usize,
     },
-    /// Removes an identity provider and its claim rules.
+    /// Removes an identity provider, and the rules that map its tokens to groups and roles.
     DeleteIdentityProvider(IdentityProviderId),
-    /// Creates a claim rule, or replaces its settings.
+    /// Creates or replaces a claim rule, which maps JWTs with certain claims to a group and a role.
     PutClaimRule {
         /// The claim rule to replace; `None` creates one.
         id: Option<ClaimRuleId>,
         settings: ClaimRuleSettings,
-        /// Most claim rules of a provider.
+        /// The limit on the number of claim rules of one provider.
         at_most: usize,
     },
     DeleteClaimRule(ClaimRuleId),
@@ -178,7 +185,7 @@ pub enum Command {
     PutGitLab {
         /// The instance's address.
         url: WebUrl,
-        /// Groups and roles of the instance's projects.
+        /// The rules that give the CI jobs of each GitLab project a group and a role.
         rules: ProjectRules,
     },
     /// Removes the GitLab instance. Job tokens are no longer accepted.
@@ -192,89 +199,99 @@ pub enum Command {
     UpdateCleanupPolicy(UpdateCleanupPolicy),
     /// Removes the cleanup policy of a group.
     DeleteCleanupPolicy(GroupId),
-    /// Begins a cleanup of a group, or takes over one whose gateway stopped reporting. Refused if no cleanup is due, or if one is
-    /// running.
-    BeginCleanup {
+    /// Evicts the next batch of a group's stored objects that were unused for longer than its cleanup policy allows.
+    /// Begins a new run of the policy if one is due.
+    EvictUnused {
+        region: RegionId,
         group: GroupId,
-        /// How long unused entries are kept, for a group with too many entries. `None` uses the group's policy, and its schedule.
-        keep: Option<Duration>,
-    },
-    /// Examines the next entries of a group's upstreams, and removes those that were unused for longer than the cleanup keeps
-    /// them.
-    DropUnused {
-        group: GroupId,
-        /// The token from [`Command::BeginCleanup`]; an older one is refused.
-        run: FencingToken,
-        /// A time that other machines have confirmed. The age of entries is counted up to it at most.
+        /// Patterns of the images that must not be evicted.
+        protected: Vec<ProtectedImages>,
+        /// The current time, as confirmed by other machines' clocks. Ages are counted only up to this time, so that one
+        /// wrong clock cannot make objects look old.
         confirmed: Timestamp,
     },
-    /// Records the result of a cleanup. The next one is due one cadence later.
-    EndCleanup(EndCleanup),
-    /// Opens a session. An earlier session of the same gateway ends, and its leases with it.
+    /// Examines the next batch of an upstream's cache entries. Removes those that count against the quota of `group`
+    /// and were not used since `unused_since`.
+    DropUnused {
+        group: GroupId,
+        upstream: UpstreamId,
+        unused_since: Timestamp,
+        /// The key after which the scan continues, as returned by the previous `DropUnused` command. `None` for the
+        /// first batch.
+        after: Option<Vec<u8>>,
+    },
+    /// Registers a gateway with the cluster, and opens its session, which keep-alives then extend. An earlier session
+    /// of the same gateway ends, and its download leases are released.
     OpenSession(Registration),
-    /// Ends sessions and releases their leases, because the gateways closed them or stopped sending keep-alives.
+    /// Ends the sessions of gateways that have disconnected or stopped sending keep-alives, and releases their download
+    /// leases.
     EndSessions(Vec<SessionId>),
     Acquire(AcquireRequest),
-    /// Releases a lease without a result.
+    /// Releases the lease on a download without recording a result, so that another gateway can try.
     Release {
         key: LeaseKey,
-        /// Its fencing token; an older one has no effect.
+        /// The fencing token that was granted with the lease. With the token of an earlier holder, the command has no
+        /// effect.
         token: FencingToken,
     },
-    /// Records a result and releases the lease.
+    /// Records the result of a download, and releases the lease that gave the gateway the exclusive right to it.
     Complete(Completion),
-    /// Records content access that a HEAD request to the upstream confirmed.
+    /// Records that an upstream may serve already stored content in a repository, after a HEAD request has confirmed
+    /// that the upstream has it too.
     RecordAccess(AccessByHead),
-    /// Retires the objects of a region that were not used for longest.
+    /// Marks the least recently used objects of a region for deletion.
     EvictObjects(EvictObjects),
-    /// Retires objects that no location names.
+    /// Marks objects for deletion that are in the object store, but that no record in the metadata refers to.
     RetireObjects {
-        /// The region whose store has them.
+        /// The region whose object store contains the objects.
         region: RegionId,
         objects: Vec<SizedObject>,
     },
-    /// Removes the rows of retired objects that were deleted from the store.
+    /// Removes the rows of objects that were marked for deletion, and have now been deleted from the object store.
     ForgetRetired {
         region: RegionId,
-        /// With the revision at which each was retired.
+        /// The deleted objects, each with the revision at which it was retired (marked for deletion).
         objects: Vec<(Revision, ObjectKey)>,
     },
-    /// Removes the next entries that a purge, a change or a deletion of their upstream invalidated.
+    /// Removes the next batch of cache entries that are invalid because their upstream was deleted or changed, or its
+    /// cache was cleared.
     DropInvalidated,
-    /// Removes the next rows that have expired, or whose subject no longer exists. Does nothing if that was completed today. What cannot be
-    /// restored must have expired by this time too, which other machines have confirmed.
+    /// Runs the next step of the daily removal of rows that have expired, or that refer to something deleted. Does
+    /// nothing once today's run is complete. The value is the current time as confirmed by another machine's clock.
+    /// Data that cannot be restored is removed only if it has expired by that time too.
     Sweep(Timestamp),
-    /// Records that a registry serves a tag that was fetched for another one. Does nothing unless the tag is recorded.
+    /// Records which upstream serves a tag in a virtual registry. This is needed if the tag was cached through another
+    /// registry that shares the upstream. Does nothing if the upstream has no cache entry for the tag.
     RecordRoute(TagKey, Route),
-    /// Adds to the access counts.
+    /// Adds a gateway's download counts and last-use times to the cache entries.
     RecordUsage {
-        /// The region of the gateway that reports them.
+        /// The region of the gateway that reports the downloads.
         region: RegionId,
         touches: Vec<Touch>,
     },
-    /// Stores stories, and removes as many older ones as their space requires. May be repeated.
+    /// Stores the records of failed and slow requests, and removes older ones to make room. The command is idempotent.
     RecordStories(Vec<Story>),
-    /// Adds to the statistics.
+    /// Adds a gateway's counts of pulls and upstream requests to the stored statistics.
     RecordStatistics(Vec<StatisticsRow>),
 }
 
 impl Command {
-    /// Wraps the command so that it is refused if the configuration would exceed `quota`, or if clients without a token could
-    /// then pull from an upstream of another group.
+    /// Wraps the command so that it is refused if the configuration would exceed `quota`, or if clients without a token
+    /// could then pull from an upstream of another group.
     #[must_use]
     pub fn within(self, quota: ConfigurationQuota) -> Self {
         Self::Within { quota, open_shared_upstreams: false, command: Box::new(self) }
     }
 }
 
-/// The first configuration.
+/// The initial configuration of a new installation: one group with one virtual registry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bootstrap {
-    /// Path of group 1.
+    /// The path of the initial group, which gets the id 1.
     pub group_path: String,
-    /// Name of registry 1.
+    /// The name of the initial virtual registry, which gets the id 1.
     pub registry_name: String,
-    /// Its upstreams, in lookup order.
+    /// The registry's upstreams, in the order in which they are asked for an image.
     pub upstreams: Vec<UpstreamSettings>,
 }
 
@@ -283,11 +300,11 @@ pub struct CreateRegistry {
     pub group: GroupRef,
     /// Whether to create the group if it does not exist: an id is used as given, a path gets the next free id.
     pub create_group: bool,
-    /// Unique within the group.
+    /// The registry's name, which must be unique within its group.
     pub name: DisplayName,
-    /// Free text.
+    /// A description of the registry for its users.
     pub description: Option<Description>,
-    /// Most registries of a group.
+    /// The limit on the number of registries in the group.
     pub at_most: usize,
 }
 
@@ -296,23 +313,24 @@ pub struct CreateRegistry {
 pub struct UpdateRegistry {
     pub id: RegistryId,
     pub name: Option<DisplayName>,
-    /// Its new description; `Some(None)` clears it.
+    /// The registry's new description; `Some(None)` clears it.
     pub description: Option<Option<Description>>,
     /// Whether pulls need no token.
     pub anonymous_pull: Option<bool>,
-    /// With `Some(None)`, its prefix follows from its name.
+    /// The first segment of image names that selects this registry, as chosen by an admin. With `Some(None)`, it is
+    /// derived from the registry's name again.
     pub prefix: Option<Option<Prefix>>,
     pub official_images: Option<bool>,
-    /// The images that are downloaded regularly; `Some(None)` clears them. A value with `last_run` only records that
-    /// result, and is ignored if the registry has another list by now.
+    /// The list of images that are downloaded regularly, before clients pull them. `Some(None)` clears it. A value with
+    /// `last_run` only records the result of such a download run, and is ignored if the list has changed since.
     pub warm_up: Option<Option<WarmUp>>,
     pub rules: Option<RegistryRules>,
-    /// Refuses the change unless these are its rules.
+    /// If set, the change is refused unless the registry's current rules equal these (compare-and-swap).
     pub if_rules: Option<RegistryRules>,
 }
 
 impl UpdateRegistry {
-    /// Changes nothing.
+    /// An update of the registry `id` that changes no field.
     pub fn of(id: RegistryId) -> Self {
         Self {
             id,
@@ -333,7 +351,7 @@ impl UpdateRegistry {
 pub struct PutToken {
     pub name: String,
     pub hash: TokenHash,
-    /// The group it is limited to.
+    /// The group (tenant) that the token gives access to.
     pub group: GroupId,
     pub role: Role,
     pub expires_at: Option<Timestamp>,
@@ -341,10 +359,10 @@ pub struct PutToken {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateToken {
-    /// Unique within the group.
+    /// The token's name, which must be unique within its group.
     pub name: DisplayName,
     pub hash: TokenHash,
-    /// The group it is limited to.
+    /// The group (tenant) that the token gives access to.
     pub group: GroupId,
     pub role: Role,
     pub expires_at: Option<Timestamp>,
@@ -358,23 +376,10 @@ pub struct UpdateCleanupPolicy {
     pub enabled: Option<bool>,
     /// For how long an entry is kept after its last download.
     pub keep: Option<KeepDays>,
-    /// How often it runs.
+    /// How often the cleanup runs.
     pub cadence: Option<Cadence>,
     /// Whether a successful run is recorded in the audit log.
     pub notify_on_success: Option<bool>,
     /// Whether a failed run is recorded in the audit log.
     pub notify_on_failure: Option<bool>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EndCleanup {
-    pub group: GroupId,
-    /// The token from [`Command::BeginCleanup`]; an older one is refused.
-    pub run: FencingToken,
-    /// Entries removed.
-    pub deleted_entries: u64,
-    /// Their size in bytes.
-    pub deleted_bytes: u64,
-    /// Why it failed, cut to [`FAILURE_MESSAGE_MAX`](crate::limits::FAILURE_MESSAGE_MAX) characters.
-    pub failure: Option<String>,
 }

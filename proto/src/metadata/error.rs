@@ -1,4 +1,4 @@
-//! Why a call to the metadata failed.
+//! The error type of the metadata store, which holds the configuration and the records of cached content.
 
 use crate::error::ErrorCode;
 use crate::metadata::refusal::Refusal;
@@ -15,10 +15,11 @@ pub enum MetaError {
         /// The leader's address, if known.
         leader: Option<String>,
     },
-    /// No response. A write may have happened.
+    /// The metadata store did not respond. If the call was a write, it may or may not have been applied.
     #[error("the metadata is unavailable: {0}")]
     Unavailable(String),
-    /// The requested changes were compacted. Read the configuration again and clear all caches of metadata.
+    /// The node no longer keeps the changes that a watch asked for. The caller must read the configuration again, and
+    /// clear all its caches of metadata.
     #[error("the changes after this revision were compacted; read the configuration again")]
     Compacted,
     /// Stored data is damaged, or a response has the wrong form.
@@ -27,7 +28,7 @@ pub enum MetaError {
 }
 
 impl MetaError {
-    /// The error without addresses of nodes, for records that maintainers can read.
+    /// The error message without the network addresses of nodes, for records that users other than admins can read.
     pub fn without_addresses(&self) -> String {
         match self {
             Self::Refused(refusal) => refusal.to_string(),
@@ -36,7 +37,7 @@ impl MetaError {
         }
     }
 
-    /// The code that callers decide by.
+    /// The error code by which callers decide how to react.
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::Refused(refusal) => refusal.code(),

@@ -1,6 +1,8 @@
-//! The fleet: the connected gateways and the rate limits of their sources, reported with every keep-alive.
+//! The fleet: the connected gateways, and the rate limits and failures that they see at upstream registries. Each
+//! gateway reports its state with every keep-alive.
 //!
-//! Kept in the raft leader's memory and not replicated. Reports contain durations and no points in time, because clocks differ.
+//! The raft leader keeps the reports in memory, and does not replicate them. Ages and pauses are reported as durations,
+//! because the clocks of the machines differ.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,19 +14,19 @@ use crate::configuration::upstream::SourceId;
 use crate::epoch::Revision;
 use crate::time::{Timestamp, WrongClock};
 
-/// What a gateway reports when it opens a session.
+/// What a gateway reports about itself when it joins the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Registration {
     pub gateway: GatewayId,
     pub region: RegionId,
     /// The address for other gateways, `host:port`; empty if it serves no peers.
     pub address: String,
-    /// The version of Roadstead that it runs.
+    /// The version of Roadstead that the gateway runs.
     pub version: String,
 }
 
 impl Registration {
-    /// A registration of a gateway that serves no peers.
+    /// The registration of a gateway that has no address at which other gateways can reach it.
     pub fn alone(gateway: GatewayId, region: RegionId) -> Self {
         Self { gateway, region, address: String::new(), version: String::new() }
     }
@@ -33,80 +35,87 @@ impl Registration {
 /// What a gateway reports with every keep-alive.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Report {
-    /// Whether it is shutting down.
+    /// Whether the gateway is shutting down.
     pub draining: bool,
     /// Running downloads.
     pub downloads: u64,
     /// Running client requests.
     pub requests: u64,
-    /// The status of the sources that it used recently.
+    /// The rate limits and failures of the upstream registries that the gateway has used recently.
     pub circuits: Vec<SourceStatus>,
-    /// It reads no object that was retired up to this revision, except for `read_objects`.
+    /// Of the objects that were marked for deletion up to this raft revision, the gateway still reads only those in
+    /// `read_objects`. So it does not need the others any more.
     pub released: Revision,
-    /// The retired objects that it still reads.
+    /// The objects that are marked for deletion, but that the gateway is still reading.
     pub read_objects: Vec<ObjectKey>,
-    /// When its certificate for the cluster expires. `None` without TLS.
+    /// When the gateway's TLS certificate for connections within the cluster expires. `None` without TLS.
     pub certificate_expires_at: Option<Timestamp>,
-    /// What its disk tier takes.
+    /// The bytes that the gateway's local disk cache takes.
     pub disk_bytes: u64,
-    /// What that may take. `None` without a disk tier.
+    /// The size limit of the local disk cache. `None` if the gateway has none.
     pub disk_limit_bytes: Option<u64>,
-    /// Content that a manifest names, and that its upstream has just been found not to have.
+    /// Content that a manifest refers to, but that the gateway has just found missing at the upstream. Other gateways
+    /// learn from this that the image was deleted there.
     pub deleted_content: Vec<EntryRef>,
-    /// What the clock of its machine shows.
+    /// The gateway's wall-clock time, by which wrong clocks are detected.
     pub time: Timestamp,
 }
 
 impl Report {
-    /// The report without the parts that [`Fleet`] has once for all gateways.
+    /// A copy of the report without `circuits`, the status of the upstream registries. [`Fleet`] holds that status only
+    /// once, merged over all gateways.
     #[must_use]
     pub fn of_member(&self) -> Self {
         Self { circuits: Vec::new(), ..self.clone() }
     }
 }
 
-/// The rate limits of a source for one group. They are kept by group, so that one group's pulls do not affect another's.
+/// The rate limits and failures of a source (a registry with one set of credentials), as one group sees them. They are
+/// kept by group, so that one group's pulls do not affect another's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceStatus {
     pub group: GroupId,
     pub source: SourceId,
-    /// The account or address that the source counts requests by, as reported by the source. Gateways with different public
-    /// addresses have separate budgets.
+    /// The account or IP address against which the upstream registry says it counts requests. Gateways with different
+    /// public addresses have separate rate limits.
     pub counted: Option<String>,
-    /// The last rate budget that the source reported.
+    /// The rate limit and the remaining requests, as the upstream registry last reported them.
     pub rate: Option<RateReading>,
-    /// Set while the source refuses requests for blobs.
+    /// Set while the upstream registry refuses requests for blobs, and has asked to retry later.
     pub blobs: Option<RetryAfter>,
-    /// Set while the source refuses all other requests.
+    /// Set while the upstream registry refuses requests for anything but blobs, and has asked to retry later.
     pub manifests: Option<RetryAfter>,
-    /// How long ago the source last accepted the credentials.
+    /// How long ago the upstream registry last accepted the credentials.
     pub signed_in: Option<Duration>,
-    /// How long ago the source passed a connection test, or answered again after faults.
+    /// How long ago the upstream registry passed a connection test, or answered again after failures.
     pub recovered: Option<Duration>,
-    /// Set while the last request to the source has failed. It is only shown to people, and pauses nothing.
+    /// Set if the last request to the upstream registry failed. The failure is only displayed, and does not pause
+    /// requests.
     pub failure: Option<SourceFailure>,
 }
 
-/// The last request of a gateway to a source failed, or its last sign-in.
+/// A failure of a gateway's last request to an upstream registry, or of its last sign-in there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceFailure {
     pub gateway: String,
-    /// How long ago it failed.
+    /// How long ago the request or sign-in failed.
     pub age: Duration,
-    /// The text that a client gets. It names no address.
+    /// The error message that a client gets. It contains no network address.
     pub cause: String,
-    /// Whether the source refused the credentials. That applies to all groups that use them.
+    /// Whether the upstream registry refused the credentials. Such a refusal affects every group that uses these
+    /// credentials.
     pub refuses_credentials: bool,
 }
 
 impl SourceFailure {
-    /// The failure to show of several: refused credentials, else the latest.
+    /// Picks the failure to display: a refusal of the credentials if there is one, and otherwise the latest failure.
     pub fn most_relevant(failures: impl IntoIterator<Item = Self>) -> Option<Self> {
         failures.into_iter().min_by_key(|failure| (!failure.refuses_credentials, failure.age))
     }
 }
 
-/// How long a sign-in or a recovery is reported: longer than a change of the raft leader takes.
+/// How long a gateway keeps reporting that it has signed in to an upstream registry, or that the registry has
+/// recovered. It is longer than a change of the raft leader takes, so that a new leader gets the report too.
 const SUCCESS_REPORTED_FOR: Duration = Duration::from_secs(30);
 
 impl SourceStatus {
@@ -125,14 +134,14 @@ impl SourceStatus {
         }
     }
 
-    /// Whether there is anything to report.
+    /// Whether the status has anything to report: a recent success, a rate limit, a pause or a failure.
     pub fn is_news(&self) -> bool {
         let has_success = self.signed_in.iter().chain(&self.recovered).any(|age| *age < SUCCESS_REPORTED_FOR);
         has_success || self.rate.is_some() || self.blobs.is_some() || self.manifests.is_some() || self.failure.is_some()
     }
 }
 
-/// A source asked for a pause. The longer pause is the greater value.
+/// A pause that an upstream registry has asked for. Values are ordered by the remaining time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RetryAfter {
     /// The remaining pause.
@@ -142,14 +151,14 @@ pub struct RetryAfter {
 }
 
 impl RetryAfter {
-    /// The pause that remains after `ago`, if any.
+    /// The rest of this pause once the time `ago` has passed. `None` if the pause is over by then.
     fn after(self, ago: Duration) -> Option<Self> {
         let left = self.left.checked_sub(ago).filter(|left| !left.is_zero())?;
         Some(Self { left, ..self })
     }
 }
 
-/// A rate budget as reported by a source.
+/// The state of an upstream registry's rate limit, as its response headers reported it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RateReading {
     /// Requests per window, if reported.
@@ -158,41 +167,43 @@ pub struct RateReading {
     pub remaining: u64,
     /// The window that the requests are counted in.
     pub window: Duration,
-    /// How long ago the source reported it.
+    /// How long ago the upstream registry reported these numbers.
     pub age: Duration,
 }
 
-/// A gateway with an open session.
+/// A gateway that is connected to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FleetMember {
     pub session: SessionId,
-    /// What it reported when it opened the session.
+    /// What the gateway reported about itself when it connected.
     pub registration: Registration,
-    /// When the session was opened.
+    /// When the gateway connected to the cluster.
     pub opened_at: Timestamp,
-    /// Its last report, without the status of sources and failed pulls; `None` if this leader has not received one yet.
+    /// The gateway's last report, without the status of upstream registries. `None` if the current raft leader has not
+    /// received a report yet.
     pub report: Option<Report>,
     /// How long ago the last report arrived.
     pub last_report_ago: Duration,
 }
 
-/// All connected gateways and their sources.
+/// All connected gateways, and the status of the upstream registries that they use.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Fleet {
-    /// The gateways with an open session, by session id.
+    /// The connected gateways, sorted by session id.
     pub gateways: Vec<FleetMember>,
-    /// The most recent status of each source, over all gateways.
+    /// The latest rate limits and failures of each upstream registry, merged over all gateways.
     pub circuits: Vec<SourceStatus>,
     /// The clocks that differ from that of the raft leader.
     pub wrong_clocks: Vec<WrongClock>,
 }
 
-/// Source status merged from several gateways: for each source and counted account, the latest reading and the longest pauses.
+/// Merges the status that several gateways report for upstream registries. For each registry and rate-limited account,
+/// it keeps the latest rate limit reading and the longest `Retry-After` pauses.
 #[derive(Debug, Clone, Default)]
 pub struct MergedSources(BTreeMap<(GroupId, SourceId, Option<String>), SourceStatus>);
 
 impl MergedSources {
-    /// Adds a status that was reported `ago`.
+    /// Merges a status into the set. `ago` is how long ago the gateway reported it.
     pub fn add(&mut self, status: &SourceStatus, ago: Duration) {
         let SourceStatus { group, source, counted, rate, blobs, manifests, signed_in, recovered, failure } =
             status.clone();
@@ -215,7 +226,7 @@ impl MergedSources {
         merged.manifests = merged.manifests.max(manifests.and_then(|pause| pause.after(ago)));
     }
 
-    /// The merged status, without sources that have nothing left to report.
+    /// Returns the merged status of each upstream registry, except those that have nothing left to report.
     pub fn into_circuits(self) -> Vec<SourceStatus> {
         self.0.into_values().filter(SourceStatus::is_news).collect()
     }

@@ -1,15 +1,17 @@
-//! The interfaces to the metadata: [`MetaStore`] for configuration and entries, [`Leases`] for sessions and single flight.
+//! The interfaces to the replicated metadata. [`MetaStore`] holds the configuration and the cache entries. [`Leases`]
+//! ensures that only one gateway in the cluster downloads a given blob or manifest at a time.
 //!
 //! Guarantees, which `roadstead_state::conformance` checks for every implementation:
-//! - A write that returned `Ok` is durable. A refused write changed nothing. After [`MetaError::Unavailable`] the outcome is
-//!   unknown.
-//! - A `Linearizable` read sees every write that returned before it began. A `Local` read sees a state that this member has
-//!   applied, and never an older one than it showed before.
-//! - Fencing tokens strictly increase. Of two completions for one key, only the one with the token in force is recorded.
+//! - A write that returned `Ok` is durable. A refused write changed nothing. After [`MetaError::Unavailable`] the
+//!   outcome is unknown.
+//! - A `Linearizable` read sees every write that returned before it began. A `Local` read sees a state that this member
+//!   has applied, and never an older one than it showed before.
+//! - Fencing tokens strictly increase. Of two completions for one key, only the one with the token in force is
+//!   recorded.
 //! - A watcher receives every change after its revision, in order, or [`MetaError::Compacted`].
 //!
-//! `roadstead_node::LocalMeta` implements the traits on a raft member, and `roadstead_base::metadata::node_client` over gRPC. The latter
-//! decides when a call is repeated; how long it may take is in [`crate::limits`].
+//! `roadstead_node::LocalMeta` implements the traits on a raft member, and `roadstead_metadata::node_client` over
+//! gRPC. The latter decides when a call is repeated; how long it may take is in [`crate::limits`].
 
 pub mod command;
 mod error;
@@ -25,7 +27,6 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 
-use crate::cache::cleanup_preview::{Preview, PreviewQuery};
 use crate::cache::entry::{CachedEntry, EntryRef, ObjectKey, TagEntry, TagKey, Usage};
 use crate::cache::lease::{AcquireRequest, Acquired, Completion, LeaseKey, SessionId};
 use crate::cache::object::{ObjectsPage, ObjectsQuery, StorageQuery, StorageView};
@@ -48,7 +49,7 @@ use crate::time::Timestamp;
 pub use error::MetaError;
 pub use watch::{ChangeFeed, Watch};
 
-/// The value in a response of the expected kind.
+/// Extracts the value from a response of the expected variant. Any other variant becomes an error.
 macro_rules! expect {
     ($kind:path, $response:expr) => {
         match $response {
@@ -58,24 +59,25 @@ macro_rules! expect {
     };
 }
 
-/// A snapshot file, in pieces.
+/// A snapshot of the whole metadata for a backup, as a stream of byte chunks.
 pub type SnapshotPieces = BoxStream<'static, Result<Vec<u8>, MetaError>>;
 
-/// Configuration and cache entries.
+/// Reads and changes the replicated metadata: the configuration, and the records of what is cached.
 ///
 /// Implementations provide `read`, `propose` and `watch`. The other methods are `read` with the type of its response.
 #[async_trait]
 pub trait MetaStore: Send + Sync + 'static {
-    /// Runs a query. The response is of the variant that the query names.
+    /// Runs a query. The response variant has the same name as the query variant.
     async fn read(&self, query: Query, consistency: Consistency) -> Result<QueryResponse, MetaError>;
 
     /// Applies a command. Returns once it is durable and applied.
     async fn propose(&self, command: Command) -> Result<Outcome, MetaError>;
 
-    /// Every change after `after`, in order.
+    /// Subscribes to the changes of the metadata after the revision `after`. They are delivered in order.
     async fn watch(&self, after: Revision) -> Result<Watch, MetaError>;
 
-    /// The whole current metadata, for a backup. Only a raft group has the snapshots that a restore needs.
+    /// Streams a snapshot of the whole metadata, for a backup. The default implementation fails, because a restore
+    /// needs a raft snapshot.
     async fn snapshot(&self) -> Result<SnapshotPieces, MetaError> {
         Err(MetaError::Unavailable("the metadata is not in a raft group".to_owned()))
     }
@@ -85,12 +87,14 @@ pub trait MetaStore: Send + Sync + 'static {
         expect!(QueryResponse::Configuration, self.read(Query::Configuration, consistency).await?)
     }
 
-    /// A tag of a virtual registry: the last stored route and the entry of its upstream.
+    /// Which upstream last served a tag in a virtual registry, and that upstream's cache entry for the tag.
     async fn tag(&self, key: &TagKey, consistency: Consistency) -> Result<TagView, MetaError> {
         expect!(QueryResponse::Tag, self.read(Query::Tag(key.clone()), consistency).await?)
     }
 
-    /// A tag of one upstream, as last recorded. An entry of an earlier epoch only shows that the upstream delivered the tag once.
+    /// The last recorded cache entry for a tag of one upstream, even if the upstream's cache was invalidated since. An
+    /// invalidated entry has an older `upstream_epoch` than the upstream, and only shows that the upstream once
+    /// delivered the tag.
     async fn tag_entry(
         &self,
         upstream: UpstreamId,
@@ -105,12 +109,13 @@ pub trait MetaStore: Send + Sync + 'static {
         )
     }
 
-    /// The tags that have pointed to a manifest, or to an index that names it. It reads all tags of the repository.
+    /// The tags that have pointed to a manifest, or to an index that lists it. This query reads all tags of the
+    /// repository.
     async fn digest_tags(&self, query: &DigestTagsQuery, consistency: Consistency) -> Result<DigestTags, MetaError> {
         expect!(QueryResponse::DigestTags, self.read(Query::DigestTags(query.clone()), consistency).await?)
     }
 
-    /// Whether an upstream ever delivered anything of a repository, under any address and credentials.
+    /// Whether an upstream ever delivered any content of a repository, even before its URL or credentials were changed.
     async fn fetched_from(
         &self,
         upstream: UpstreamId,
@@ -123,7 +128,7 @@ pub trait MetaStore: Send + Sync + 'static {
         )
     }
 
-    /// Location, content access and descriptors of a digest, for upstreams in lookup order.
+    /// Where a digest is stored, and which of the queried upstreams may serve it or have a manifest that refers to it.
     async fn content(&self, query: &ContentQuery, consistency: Consistency) -> Result<ContentView, MetaError> {
         expect!(QueryResponse::Content, self.read(Query::Content(query.clone()), consistency).await?)
     }
@@ -153,12 +158,12 @@ pub trait MetaStore: Send + Sync + 'static {
         expect!(QueryResponse::Tokens, self.read(Query::Tokens(group), consistency).await?)
     }
 
-    /// Whether a session of the web interface was signed out, as far as the nearest member knows.
+    /// Whether a session of the web interface was signed out. Reads from the nearest raft member, which may lag behind.
     async fn is_signed_out(&self, owner: String, ends_at: Timestamp) -> Result<bool, MetaError> {
         expect!(QueryResponse::IsSignedOut, self.read(Query::IsSignedOut { owner, ends_at }, Consistency::Local).await?)
     }
 
-    /// The stories of failed and slow requests.
+    /// Searches the records of failed and slow requests.
     async fn stories(&self, query: &StoryQuery, consistency: Consistency) -> Result<FoundStories, MetaError> {
         expect!(QueryResponse::Stories, self.read(Query::Stories(query.clone()), consistency).await?)
     }
@@ -168,17 +173,17 @@ pub trait MetaStore: Send + Sync + 'static {
         expect!(QueryResponse::Statistics, self.read(Query::Statistics(query.clone()), consistency).await?)
     }
 
-    /// The space of a region's store, and its retired objects.
+    /// The space that a region's object store takes, and the objects in it that are marked for deletion.
     async fn storage(&self, query: &StorageQuery, consistency: Consistency) -> Result<StorageView, MetaError> {
         expect!(QueryResponse::Storage, self.read(Query::Storage(query.clone()), consistency).await?)
     }
 
-    /// A page of a region's live objects, ordered by digest.
+    /// A page of the objects in a region's store that are not marked for deletion, ordered by digest.
     async fn objects(&self, query: &ObjectsQuery, consistency: Consistency) -> Result<ObjectsPage, MetaError> {
         expect!(QueryResponse::Objects, self.read(Query::Objects(query.clone()), consistency).await?)
     }
 
-    /// Those of `objects` that no location of the region names.
+    /// Returns those of `objects` that the metadata does not list as stored in the region.
     async fn unknown_objects(
         &self,
         region: &RegionId,
@@ -190,38 +195,38 @@ pub trait MetaStore: Send + Sync + 'static {
             self.read(Query::UnknownObjects { region: region.clone(), objects }, consistency).await?
         )
     }
-
-    /// What a cleanup would remove.
-    async fn preview(&self, query: PreviewQuery, consistency: Consistency) -> Result<Preview, MetaError> {
-        expect!(QueryResponse::Preview, self.read(Query::Preview(query), consistency).await?)
-    }
 }
 
-/// Sessions and leases: at most one holder per key in the whole cluster.
+/// Grants leases. A lease gives one gateway in the cluster the exclusive right to download a blob or manifest. It ends
+/// at the latest with the gateway's session, which the gateway extends by keep-alives.
 #[async_trait]
 pub trait Leases: Send + Sync + 'static {
-    /// Opens a session. An earlier session of the same gateway ends. Call [`Leases::keep_alive`] every
-    /// [`crate::cache::lease::KEEP_ALIVE_EVERY`], or the session ends after [`crate::cache::lease::SESSION_TTL`].
+    /// Registers a gateway with the cluster, and returns its new session. An earlier session of the same gateway ends.
+    /// Call [`Leases::keep_alive`] every [`crate::cache::lease::KEEP_ALIVE_EVERY`], or the session ends after
+    /// [`crate::cache::lease::SESSION_TTL`].
     async fn open_session(&self, registration: &Registration) -> Result<SessionId, MetaError>;
 
-    /// Keeps a session alive, and exchanges the gateway's report for the state of the fleet. Refused with [`Refusal::NoSession`](crate::metadata::refusal::Refusal::NoSession)
-    /// once the session has ended.
+    /// Extends a gateway's session, submits its status report, and returns the status of all gateways. Refused with
+    /// [`Refusal::NoSession`](crate::metadata::refusal::Refusal::NoSession) once the session has ended.
     async fn keep_alive(&self, session: SessionId, report: &Report) -> Result<Fleet, MetaError>;
 
-    /// Ends a session and releases its leases.
+    /// Ends a gateway's session in the cluster, and releases the download leases that the gateway holds.
     async fn close_session(&self, session: SessionId) -> Result<(), MetaError>;
 
-    /// Requests a lease. Returns at once and never waits for the holder.
+    /// Requests the exclusive right to download a blob or manifest. If another gateway holds that lease, the call
+    /// reports the holder and does not wait.
     async fn acquire(&self, request: AcquireRequest) -> Result<Acquired, MetaError>;
 
-    /// Records a result and releases the lease, in one step. Refused with [`Refusal::LeaseLost`](crate::metadata::refusal::Refusal::LeaseLost) for an older token.
+    /// Records the result of a download and releases its lease, in one step. Refused with
+    /// [`Refusal::LeaseLost`](crate::metadata::refusal::Refusal::LeaseLost) if the caller no longer holds the lease.
     async fn complete(&self, completion: Completion) -> Result<CompletionResult, MetaError>;
 
-    /// Releases a lease without a result. An older token has no effect.
+    /// Releases the lease on a download without recording a result. Does nothing if `token` is that of an earlier
+    /// holder.
     async fn release(&self, key: &LeaseKey, token: FencingToken) -> Result<(), MetaError>;
 
-    /// Waits at most `timeout` until the lease is no longer held under `token`. Returns whether that happened. Decides by what
-    /// this member has applied, so that it works without a quorum.
+    /// Waits at most `timeout` for the end of the download lease that was granted with `token`. Returns whether the
+    /// lease has ended. The raft member checks only its local state, so the call works without a quorum.
     async fn await_release(&self, key: &LeaseKey, token: FencingToken, timeout: Duration) -> Result<bool, MetaError>;
 }
 
@@ -229,7 +234,7 @@ fn unexpected(response: &impl std::fmt::Debug) -> MetaError {
     MetaError::Damaged(format!("unexpected response {response:?}"))
 }
 
-/// See [`Leases::open_session`]. This function and the next ones express lease calls as commands, for all implementations.
+/// Implements [`Leases::open_session`] by proposing a command. All implementations of the trait share this function.
 pub async fn open_session(
     store: &(impl MetaStore + ?Sized),
     registration: &Registration,
@@ -237,28 +242,28 @@ pub async fn open_session(
     session_opened(store.propose(Command::OpenSession(registration.clone())).await?)
 }
 
-/// The session id in an outcome.
+/// Extracts the session id from the outcome of `Command::OpenSession`.
 ///
 /// # Errors
-/// If it is the outcome of another command.
+/// If the outcome belongs to another command.
 pub fn session_opened(outcome: Outcome) -> Result<SessionId, MetaError> {
     expect!(Outcome::SessionOpened, outcome)
 }
 
-/// See [`Leases::acquire`].
+/// Implements [`Leases::acquire`] by proposing a command.
 pub async fn acquire(store: &(impl MetaStore + ?Sized), request: AcquireRequest) -> Result<Acquired, MetaError> {
     acquired(store.propose(Command::Acquire(request)).await?)
 }
 
-/// The response in an outcome.
+/// Extracts the response from the outcome of `Command::Acquire`.
 ///
 /// # Errors
-/// If it is the outcome of another command.
+/// If the outcome belongs to another command.
 pub fn acquired(outcome: Outcome) -> Result<Acquired, MetaError> {
     expect!(Outcome::Acquired, outcome)
 }
 
-/// See [`Leases::complete`].
+/// Implements [`Leases::complete`] by proposing a command.
 pub async fn complete(
     store: &(impl MetaStore + ?Sized),
     completion: Completion,

@@ -6,96 +6,87 @@ use crate::cache::object::Evicted;
 use crate::configuration::registry::{
     ClaimRuleId, GroupId, IdentityProviderId, LinkId, RegistryId, SigningKeyId, TokenId, UpstreamId,
 };
-use crate::epoch::{FencingToken, Revision};
+use crate::epoch::Revision;
 use crate::metadata::refusal::Refusal;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CleanupProgress {
-    /// Fencing token of the gateway that runs the cleanup.
-    pub run: FencingToken,
-    /// Entries removed, including those removed by gateways that ran it before.
-    pub deleted_entries: u64,
-    /// Their size in bytes.
-    pub deleted_bytes: u64,
-    /// Whether every entry was examined.
-    pub is_complete: bool,
-}
 
 /// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     /// The command was applied.
     Done,
-    /// `Bootstrap`: whether anything was created.
+    /// The result of `Command::Bootstrap`.
     Bootstrapped {
-        /// `false` where a registry existed already.
+        /// Whether anything was created. `false` if a registry already existed.
         created: bool,
     },
-    /// `CreateGroup`.
+    /// The result of `Command::CreateGroup`.
     GroupCreated(GroupId),
-    /// `CreateRegistry`.
+    /// The result of `Command::CreateRegistry`.
     RegistryCreated {
         registry: RegistryId,
-        /// Its group, which may be new too.
+        /// The group of the new registry. The command may have created the group too.
         group: GroupId,
     },
-    /// `CreateUpstream`.
+    /// The result of `Command::CreateUpstream`.
     UpstreamCreated {
         upstream: UpstreamId,
-        /// Its link to the registry.
+        /// The id of the upstream's entry in the virtual registry's list of upstreams.
         link: LinkId,
-        /// Its position there, from 1.
+        /// The upstream's position in the registry, from 1.
         position: u32,
     },
-    /// `CreateUnlinkedUpstream`.
+    /// The result of `Command::CreateUnlinkedUpstream`.
     UnlinkedUpstreamCreated(UpstreamId),
-    /// `Link` and `MoveLink`.
+    /// The result of `Command::Link` and `Command::MoveLink`.
     Linked {
         link: LinkId,
-        /// Its position, from 1.
+        /// The upstream's position in the virtual registry's list, from 1.
         position: u32,
     },
-    /// `CreateToken`.
+    /// The result of `Command::CreateToken`.
     TokenCreated(TokenId),
-    /// `AddSigningKey`.
+    /// The result of `Command::AddSigningKey`.
     SigningKeyAdded(SigningKeyId),
-    /// `PutIdentityProvider`.
+    /// The result of `Command::PutIdentityProvider`.
     IdentityProviderPut(IdentityProviderId),
-    /// `PutClaimRule`.
+    /// The result of `Command::PutClaimRule`.
     ClaimRulePut(ClaimRuleId),
-    /// `BeginCleanup` and `DropUnused`.
-    Cleaned(CleanupProgress),
-    /// `EvictObjects`.
+    /// The result of `Command::DropUnused`, which removes one batch of unused cache entries.
+    UnusedDropped {
+        /// The key after which the next batch begins. `None` if all cache entries were examined.
+        next: Option<Vec<u8>>,
+    },
+    /// The result of `Command::EvictObjects` and `Command::EvictUnused`.
     Evicted(Evicted),
-    /// `DropInvalidated`.
+    /// The result of `Command::DropInvalidated`.
     InvalidatedDropped {
         /// Number of entries removed.
         entries: u64,
         /// Whether no invalidated entry is left.
         is_complete: bool,
     },
-    /// `Sweep`.
+    /// The result of `Command::Sweep`.
     Swept {
         /// Number of rows removed.
         rows: u64,
-        /// Whether today's sweep has examined all rows.
+        /// Whether today's scan for obsolete rows has finished.
         is_complete: bool,
     },
-    /// `OpenSession`.
+    /// The result of `Command::OpenSession`.
     SessionOpened(SessionId),
-    /// `Acquire`.
+    /// The result of `Command::Acquire`.
     Acquired(Acquired),
-    /// `Complete`.
+    /// The result of `Command::Complete`.
     Completed(CompletionResult),
 }
 
-/// The result of a completion whose fencing token was valid. The lease is released in either case.
+/// What became of a finished download that the holder of its lease has reported. The lease is released in both cases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CompletionResult {
-    /// The result was recorded. If content was delivered, this is the live object. It differs from the one that was written if
-    /// another gateway stored the digest first; the writer then deletes its own object.
+    /// The result was recorded. If it included content, the value is the object that now stores the digest. That is
+    /// another gateway's object if that gateway stored the digest first, and the caller then deletes its own.
     Live(Option<BlobLocation>),
-    /// The entry was purged or the upstream changed while the work ran. Nothing was recorded.
+    /// Nothing was recorded, because the cache entry was invalidated or the upstream was changed during the download.
     Outdated,
 }
 
@@ -103,24 +94,26 @@ pub enum CompletionResult {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     pub revision: Revision,
-    /// The subject of the change.
+    /// What has changed.
     pub kind: Changed,
 }
 
-/// What gateways are notified of. All other rows are read on demand.
+/// The kinds of change that are pushed to gateways. Gateways read all other metadata on demand.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Changed {
-    /// Groups, registries, upstreams, links or tokens changed: gateways read the configuration again.
+    /// The configuration changed, such as a registry, an upstream or a token. Gateways then read all of it again.
     Configuration,
-    /// An entry was purged: gateways remove it from their metadata cache.
+    /// A cache entry was deleted on request. Gateways drop it from their in-memory copy of the metadata.
     Purged(EntryRef),
-    /// Entries were evicted whose objects stay: gateways remove only these.
+    /// An eviction removed these cache entries, but kept their stored objects. Gateways drop these entries from their
+    /// in-memory copy of the metadata.
     Evicted(Vec<EntryRef>),
-    /// A tag is new, has moved, or has disappeared or returned at its upstream: gateways no longer use the previous row.
+    /// A tag was added, moved to another digest, disappeared from its upstream, or reappeared there. Gateways replace
+    /// their cached row of the tag with this one.
     Tag(EntryRef, Box<TagEntry>),
 }
 
-/// An event for a watcher.
+/// An event in the stream by which a gateway follows the changes of the metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WatchEvent {
     Changed(Change),

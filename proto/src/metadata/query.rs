@@ -1,7 +1,6 @@
 //! Queries of the metadata, and their responses.
 
 use super::row::EntryCount;
-use crate::cache::cleanup_preview::{Preview, PreviewQuery};
 use crate::cache::entry::{
     BlobLocation, CachedEntry, ContentAccess, Descriptor, EntryRef, ObjectKey, Route, TagEntry, TagKey, Usage,
 };
@@ -22,7 +21,7 @@ use crate::time::Timestamp;
 pub enum Consistency {
     /// Sees every write that returned before the read began. Needs a quorum.
     Linearizable,
-    /// Sees what this member has applied. Works without a quorum.
+    /// Sees the writes that this raft member has applied so far, and so may be stale. Works without a quorum.
     Local,
 }
 
@@ -48,7 +47,7 @@ pub enum Query {
         owner: String,
         ends_at: Timestamp,
     },
-    /// Location, content access and descriptors of a digest.
+    /// Where a digest is stored, and which upstreams may serve it.
     Content(ContentQuery),
     /// How often an entry was downloaded.
     Usage(EntryRef),
@@ -62,18 +61,16 @@ pub enum Query {
     Tokens(Option<GroupId>),
     /// Sums of the statistics in a time span.
     Statistics(StatisticsQuery),
-    /// The space of a region's store, and its retired objects.
+    /// The space that a region's object store takes, and the objects in it that are marked for deletion.
     Storage(StorageQuery),
-    /// A page of a region's live objects.
+    /// A page of the objects in a region's store that are not marked for deletion.
     Objects(ObjectsQuery),
-    /// Those of these objects that no location names.
+    /// Which of `objects` the metadata does not list as stored in the region.
     UnknownObjects {
         region: RegionId,
         objects: Vec<ObjectKey>,
     },
-    /// What a deletion would remove.
-    Preview(PreviewQuery),
-    /// The stories of failed and slow requests.
+    /// A search in the records of failed and slow requests.
     Stories(StoryQuery),
 }
 
@@ -82,7 +79,8 @@ pub enum Query {
 pub enum QueryResponse {
     Configuration(Configuration),
     Tag(TagView),
-    /// As last recorded. An entry of an earlier epoch only shows that the upstream delivered the tag once.
+    /// The last recorded cache entry of the tag, even if the upstream's cache was invalidated since. An invalidated
+    /// entry only shows that the upstream once delivered the tag.
     TagEntry(Option<TagEntry>),
     DigestTags(DigestTags),
     FetchedFrom(bool),
@@ -90,7 +88,8 @@ pub enum QueryResponse {
     Content(ContentView),
     Usage(Option<Usage>),
     Entries(EntryPage),
-    /// `None` if the entry does not exist, or is invalidated and no reserved tag.
+    /// `None` if the cache entry does not exist or was invalidated. As an exception, an invalidated tag is returned
+    /// while it still blocks lower-priority upstreams from serving a tag of the same name.
     Entry(Option<CachedEntry>),
     EntryCounts(EntryCounts),
     Tokens(Vec<TokenView>),
@@ -98,31 +97,23 @@ pub enum QueryResponse {
     Storage(StorageView),
     Objects(ObjectsPage),
     UnknownObjects(Vec<ObjectKey>),
-    Preview(Preview),
     Stories(FoundStories),
 }
 
 impl Query {
     /// Whether the query may read many rows.
     pub fn scans(&self) -> bool {
-        matches!(
-            self,
-            Self::Entries(_)
-                | Self::EntryCounts
-                | Self::Objects(_)
-                | Self::Preview(_)
-                | Self::Stories(_)
-                | Self::Statistics(_)
-        )
+        matches!(self, Self::Entries(_) | Self::EntryCounts | Self::Objects(_) | Self::Stories(_) | Self::Statistics(_))
     }
 }
 
-/// A tag of a virtual registry: the last stored route, and its upstream's entry.
+/// What is stored about a tag of a virtual registry: which upstream serves it, and that upstream's entry.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TagView {
-    /// The route. The caller has to compare it with the registry's `routing`.
+    /// Which upstream served the tag last. This is outdated if the registry's upstreams or rules have changed since, so
+    /// the caller must check that its `routing` revision equals the registry's.
     pub route: Option<Route>,
-    /// The entry of the route's upstream; `None` if it is invalidated.
+    /// The cache entry for the tag at the upstream that `route` names. `None` if it was invalidated.
     pub entry: Option<TagEntry>,
 }
 
@@ -137,15 +128,16 @@ pub struct ContentQuery {
     pub region: RegionId,
 }
 
-/// Location, content access and descriptors of a digest.
+/// Where a digest is stored, and which upstreams may serve it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ContentView {
     pub revision: Revision,
-    /// The object in the region. It grants no access to the bytes.
+    /// The stored object in the queried region. It may be served only if one of `upstreams` has an `access` record,
+    /// which shows that the upstream has this digest in the repository.
     pub location: Option<BlobLocation>,
     /// One element per queried upstream that exists, in the same order.
     pub upstreams: Vec<UpstreamContent>,
-    /// Objects in other regions; only filled if the region has none.
+    /// The copies in other regions. Only filled if the queried region has no copy.
     pub elsewhere: Vec<(RegionId, BlobLocation)>,
 }
 
@@ -153,19 +145,21 @@ pub struct ContentView {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpstreamContent {
     pub upstream: UpstreamId,
-    /// Content access of (upstream, repository), if valid.
+    /// The record that this upstream may serve the digest in the repository, if there is a valid one.
     pub access: Option<ContentAccess>,
-    /// The descriptor of the digest in a manifest of (upstream, repository).
+    /// The descriptor by which a cached manifest of this upstream and repository refers to the digest, if there is one.
     pub descriptor: Option<Descriptor>,
-    /// Whether the upstream may use the content once it confirms that it has it, although it has not delivered it.
+    /// Whether this upstream may serve bytes that another upstream delivered, once it confirms by a HEAD request that
+    /// it has the digest too.
     pub may_share: bool,
 }
 
-/// A token and its last use, which is not part of the configuration: gateways need not be notified of it.
+/// A token with the time of its last use. That time is kept outside the configuration, so that gateways are not
+/// notified each time it changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TokenView {
     pub token: Token,
-    /// When it was last used, as far as reported.
+    /// When the token was last used, according to the reports of the gateways so far.
     pub last_used_at: Option<Timestamp>,
 }
 
@@ -177,29 +171,31 @@ pub struct EntryQuery {
     pub repository: Option<RepositoryName>,
     /// A substring of the relative path, with or without a leading slash; case is ignored.
     pub search: Option<String>,
-    /// Lists the reserved tags instead, by name: those of earlier epochs, which keep lower upstreams from delivering the name.
+    /// If set, lists invalidated tags instead of valid cache entries, sorted by name. The upstream delivered these tags
+    /// before its cache was invalidated. They still keep lower-priority upstreams from serving the same name.
     pub reserved: bool,
-    /// From 1.
+    /// The page number, from 1.
     pub page: u64,
-    /// Limited to [`ENTRIES_PER_PAGE_MAX`](crate::limits::ENTRIES_PER_PAGE_MAX).
+    /// Limited to [`PER_PAGE_MAX`](crate::limits::PER_PAGE_MAX).
     pub per_page: usize,
 }
 
 /// A page of cache entries.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EntryPage {
-    /// Newest first.
+    /// The cache entries of this page, newest first.
     pub entries: Vec<CachedEntry>,
     /// Whether another page follows.
     pub has_next: bool,
-    /// Number of entries on all pages. `None` for a search that did not reach the end of the list, and while the index is
-    /// incomplete.
+    /// Number of entries on all pages. `None` for a search that did not reach the end of the list, and while the index
+    /// is incomplete.
     pub total: Option<u64>,
-    /// There may be more entries than were examined: the list is longer than [`ENTRIES_SCAN_MAX`](crate::limits::ENTRIES_SCAN_MAX), or the index is
-    /// incomplete.
+    /// Whether there may be entries that the query did not examine: the list is longer than
+    /// [`ENTRIES_SCAN_MAX`](crate::limits::ENTRIES_SCAN_MAX), or the index is incomplete.
     pub is_cut: bool,
 }
 
-/// Number of entries of each upstream, counted in its epoch. An upstream whose epoch has changed since has none.
+/// The number of cache entries of each upstream. Each count carries the upstream's `epoch`, which changes whenever its
+/// whole cache is invalidated. A count with an older epoch means that the upstream has no entries.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EntryCounts(pub Vec<(UpstreamId, EntryCount)>);

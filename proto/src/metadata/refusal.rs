@@ -5,10 +5,14 @@ use crate::configuration::registry::{
 };
 use crate::error::ErrorCode;
 
+/// The message of the error that a group already has an upstream with the same address and account. Clients recognise
+/// the error by this text.
+pub const DUPLICATE_UPSTREAM: &str = "already has an upstream with the same credentials";
+
 /// Why a command was refused. The state is unchanged.
 ///
-/// If the reason concerns a field of the request ([`Refusal::field`]), the text continues the field's name, as the management
-/// contract requires: `name` "has already been taken".
+/// If the reason concerns a field of the request ([`Refusal::field`]), the message is meant to follow the field's name,
+/// as in GitLab's API: `name` "has already been taken".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The upstream does not exist.
@@ -23,7 +27,7 @@ pub enum Refusal {
     /// The registry does not exist.
     #[error("registry {0} does not exist")]
     NoRegistry(RegistryId),
-    /// The link does not exist.
+    /// No entry in any virtual registry's list of upstreams has this id.
     #[error("link {0} does not exist")]
     NoLink(LinkId),
     /// The token does not exist.
@@ -41,16 +45,18 @@ pub enum Refusal {
     /// The claim rule does not exist.
     #[error("claim rule {0} does not exist")]
     NoClaimRule(ClaimRuleId),
-    /// The upstream belongs to another group than the registry. The response must not reveal that it exists.
+    /// The upstream and the virtual registry belong to different groups (tenants). The API response must not reveal
+    /// that the upstream exists.
     #[error("upstream {0} belongs to another group")]
     OtherGroup(UpstreamId),
-    /// Clients without a token could pull from an upstream of another group.
+    /// The change is refused because it would let anonymous clients pull from an upstream of another group.
     #[error(
         "lets clients without a token pull every image of upstream {0}, which belongs to another group, with the password that is \
          stored for it; an admin can allow that with open_shared_upstreams"
     )]
     OpensSharedUpstream(UpstreamId),
-    /// Clients without a token could pull what a new address or account of the upstream gives access to.
+    /// A new address or account for an upstream is refused, because a registry of another group lets anonymous clients
+    /// pull from that upstream.
     #[error(
         "clients without a token pull from this upstream through registry {0} of another group, and could pull everything that \
          the new address or account gives access to; an admin has to set anonymous_pull of that registry to false first, or \
@@ -67,7 +73,7 @@ pub enum Refusal {
     PrefixInUse(RegistryId),
     #[error("belonged to another group, whose clients may still use it; `roadstead registry release-prefix` frees it")]
     PrefixReserved,
-    /// The first group cannot be deleted.
+    /// The initial group cannot be deleted, because it holds the admin token.
     #[error("is the first one, which has the admin token")]
     FirstGroup,
     /// A group with registries cannot be deleted.
@@ -92,7 +98,7 @@ pub enum Refusal {
     #[error("already has a cleanup policy")]
     HasCleanupPolicy(GroupId),
     /// An upstream of the group has the same address and account.
-    #[error("already has an upstream with the same credentials")]
+    #[error("{}", DUPLICATE_UPSTREAM)]
     DuplicateUpstream(UpstreamId),
     /// The upstream is already linked to the registry.
     #[error("is already linked to this registry")]
@@ -100,50 +106,51 @@ pub enum Refusal {
     /// Positions start at 1.
     #[error("must be 1 or more")]
     InvalidPosition,
-    /// The configured limit on registries of a group.
+    /// The group has reached the configured limit on registries.
     #[error("has reached the limit of {0} registries")]
     TooManyRegistries(usize),
-    /// The configured limit on upstreams of a registry.
+    /// The registry has reached the configured limit on upstreams.
     #[error("has reached the limit of {0} upstreams")]
     TooManyUpstreams(usize),
-    /// The configured limit on identity providers.
+    /// The configured limit on identity providers is reached.
     #[error("the limit of {0} identity providers is reached")]
     TooManyIdentityProviders(usize),
-    /// The configured limit on claim rules of a provider.
+    /// The provider has reached the configured limit on claim rules.
     #[error("has reached the limit of {0} claim rules")]
     TooManyClaimRules(usize),
-    /// The configured limit on a group's configuration, in bytes.
+    /// The group's configuration has reached its configured size limit, in bytes.
     #[error(
         "has reached the limit of {} KiB for registries and upstreams: remove some of them or their rules, or ask an admin to \
          raise configuration_per_group",
         .0 / 1024
     )]
     GroupFull(u64),
-    /// The limit on the whole configuration, in bytes: what gateways can load.
+    /// The whole configuration has reached the size that gateways can load, in bytes.
     #[error(
         "the configuration of all groups has reached the limit of {} KiB: remove registries, upstreams, rules or tokens",
         .0 / 1024
     )]
     ConfigurationFull(u64),
-    /// It was changed since the client read it.
+    /// The object was changed since the client read it.
     #[error("it was changed by another request: read it again and retry")]
     Changed,
-    /// The session has ended.
+    /// The gateway's session in the cluster has ended, so the gateway must register again.
     #[error("the session has ended")]
     NoSession,
-    /// The lease is not held under this fencing token.
+    /// The gateway no longer holds the download lease: the fencing token that it sent is not the current one.
     #[error("the lease is not held under this fencing token")]
     LeaseLost,
-    /// The upstream's URL or credentials changed, or its cache was purged.
+    /// The upstream's URL or credentials changed, or its cache was cleared, after the gateway read the configuration.
     #[error("the upstream was changed or purged")]
     EpochChanged,
-    /// Content access by HEAD requires that an upstream with the same registry address delivered the content, and that it is stored.
+    /// A gateway tried to record, after only a HEAD request, that an upstream may serve some content. That is refused
+    /// if the content is not stored, or if no upstream with the same registry address has ever delivered its bytes.
     #[error("no upstream with this registry address has delivered the content")]
     NotFetched,
 }
 
 impl Refusal {
-    /// The code that callers decide by.
+    /// The error code by which callers decide how to react.
     pub fn code(self) -> ErrorCode {
         match self {
             Self::NoUpstream(_)

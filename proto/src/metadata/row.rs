@@ -6,17 +6,17 @@ use std::time::Duration;
 use super::fleet::{FleetMember, Registration, Report};
 use crate::cache::entry::ContentKind;
 use crate::cache::lease::{GatewayId, SessionId};
-use crate::configuration::registry::{GroupId, RegionId, UpstreamId};
+use crate::configuration::registry::{GroupId, RegionId};
 use crate::day::Day;
 use crate::epoch::{Epoch, FencingToken, Revision};
 use crate::image::digest::Digest;
 use crate::limits;
 use crate::time::Timestamp;
 
-/// The one row of `Table::Counters`.
+/// The state machine's clock and the last ids that it has assigned. This is the only row of `Table::Counters`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counters {
-    /// The time of the last command, which the rows that it writes get.
+    /// The state machine's current time: that of the last command. Rows that a command writes get this time.
     pub now: Timestamp,
     /// The last group id that was assigned.
     pub last_group: u64,
@@ -27,18 +27,21 @@ pub struct Counters {
     pub last_signing_key: u64,
     pub last_identity_provider: u64,
     pub last_claim_rule: u64,
-    /// When the configuration last changed.
+    /// The raft revision at which the configuration last changed.
     pub configuration: Revision,
-    /// The latest purge whose row was removed. Results of work that began before it are discarded, whatever their entry is.
+    /// The revision of the latest purge (explicit deletion of a cache entry) whose row in `Table::Purges` has since
+    /// been removed. It is no longer known which entry was deleted, so the result of every download that began before
+    /// this revision is discarded.
     pub last_swept_purge: Epoch,
 }
 
-/// A row of `Table::Purges`.
+/// A row of `Table::Purges`. It records that a cache entry was deleted on request, so that a download that was already
+/// running cannot bring the entry back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Purge {
-    /// Results of work that began before this revision are discarded.
+    /// The revision at which the cache entry was deleted. Downloads of the entry that began earlier are discarded.
     pub epoch: Epoch,
-    /// When the purge happened.
+    /// When the cache entry was deleted.
     pub at: Timestamp,
 }
 
@@ -46,48 +49,32 @@ pub struct Purge {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Children(pub Vec<Digest>);
 
-/// A row of `Table::EntryUses`: the last use of an entry that was not a download, including use through a manifest that names it.
+/// A row of `Table::EntryUses`: when a cache entry was last used without being downloaded. A layer, for example, counts
+/// as used when a manifest that refers to it is pulled.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EntryUse {
-    /// The time of the last recorded use: at most [`crate::limits::LAST_USED_INTERVAL`] before the actual one. Zero if none was
-    /// recorded.
+    /// The time of the last recorded use: at most [`crate::limits::LAST_USED_INTERVAL`] before the actual one. Zero if
+    /// none was recorded.
     pub at: Timestamp,
     /// The groups that have used the entry in any way. Several only if its upstream is shared.
     pub groups: BTreeSet<GroupId>,
 }
 
-/// A row of `Table::Cleanups`: the progress of a cleanup.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Cleanup {
-    /// Fencing token of the gateway that runs it.
-    pub run: FencingToken,
-    /// When the gateway last made progress.
-    pub progress_at: Timestamp,
-    /// The upstream being examined; those with lower ids are done.
-    pub upstream: UpstreamId,
-    /// The last index key that was examined.
-    pub after: Option<Vec<u8>>,
-    /// Entries removed.
-    pub deleted_entries: u64,
-    /// Their size in bytes.
-    pub deleted_bytes: u64,
-    /// How long unused entries are kept, if this differs from the policy.
-    pub keep: Option<Duration>,
-}
-
-/// A row of `Table::Indexed`.
+/// A row of `Table::Indexed`, the index by which an upstream's cache entries are listed in order of creation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Indexed {
-    /// Manifest or blob. The key does not tell them apart for a digest.
+    /// Manifest or blob. The row's key does not show which of the two a digest is.
     pub kind: ContentKind,
     /// Number of descriptors that are stored for a manifest.
     pub descriptors: u32,
-    /// The group in whose quota the entry counts, unless that group owns the upstream.
+    /// The group whose quota the entry counts against. `None` if that is the group that owns the upstream.
     pub other_group: Option<GroupId>,
 }
 
 impl Indexed {
-    /// What the entry counts in a quota, in descriptors. They take rows too, also if their content is never cached.
+    /// The cost of the cache entry in its group's quota of entries. The cost is a fixed amount, plus 1 for each layer
+    /// or manifest that the entry refers to. Each such reference (descriptor) takes a metadata row, even if its content
+    /// is never cached.
     pub fn weight(&self) -> u64 {
         limits::DESCRIPTORS_PER_ENTRY + u64::from(self.descriptors)
     }
@@ -96,17 +83,19 @@ impl Indexed {
 /// A row of `Table::EntryCounts`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EntryCount {
-    /// The epoch of the upstream in which the entries were counted. In any other epoch the count is invalidated.
+    /// The upstream's `epoch` when the entries were counted. The epoch changes whenever the upstream's whole cache is
+    /// invalidated, and this count is then out of date.
     pub epoch: Epoch,
     pub entries: u64,
-    /// The descriptors of all manifests.
+    /// The total number of descriptors in the upstream's cached manifests.
     pub descriptors: u64,
-    /// The [weight](Indexed::weight) of the entries that count for groups that the upstream is shared with.
+    /// For each other group that shares the upstream, the total [weight](Indexed::weight) of the entries that count
+    /// against that group's quota.
     pub other_groups: BTreeMap<GroupId, u64>,
 }
 
 impl EntryCount {
-    /// The number of entries in the quota of each group. `owner` is the group of the upstream.
+    /// How many of the upstream's entries count against the quota of each group. `owner` is the group of the upstream.
     pub fn costs(&self, owner: GroupId) -> impl Iterator<Item = (GroupId, u64)> {
         let all = self.entries.saturating_mul(limits::DESCRIPTORS_PER_ENTRY).saturating_add(self.descriptors);
         let own = all.saturating_sub(self.other_groups.values().sum());
@@ -118,36 +107,37 @@ impl EntryCount {
 /// The one row of `Table::Sweep`: the progress of the daily removal of obsolete rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SweepProgress {
-    /// The day on which it began.
+    /// The day on which this scan for obsolete rows began.
     pub day: Day,
-    /// The day that other machines had confirmed then.
+    /// The day on which this scan for obsolete rows began, as confirmed by another machine's clock.
     pub confirmed_day: Day,
     /// The id of the table that is being examined; 0 after the last one.
     pub table: u32,
-    /// The last key of that table that was examined.
+    /// The last key that was examined in `table`. The scan continues after it.
     pub after: Option<Vec<u8>>,
 }
 
-/// A row of `Table::TokenUses`: when a token was last used. Also one of `Table::DigestOrigins`: when a registry last delivered content.
+/// A point in time, as the value of two tables: when a token was last used (`Table::TokenUses`), and when a registry
+/// last delivered a digest (`Table::DigestOrigins`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LastUse {
     pub at: Timestamp,
 }
 
-/// A row of `Table::Sessions`.
+/// A row of `Table::Sessions`: a gateway that is connected to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Session {
     pub gateway: String,
     pub region: RegionId,
-    /// The address for other gateways.
+    /// The address at which other gateways reach this gateway.
     pub address: String,
-    /// The version of Roadstead that it runs.
+    /// The version of Roadstead that the gateway runs.
     pub version: String,
     pub opened_at: Timestamp,
 }
 
 impl Session {
-    /// The gateway as a member of the fleet.
+    /// Combines this row with the gateway's last status report, for the list of connected gateways.
     pub fn member(self, session: SessionId, report: Option<Report>, last_report_ago: Duration) -> FleetMember {
         let Self { gateway, region, address, version, opened_at } = self;
         let registration = Registration { gateway: GatewayId(gateway), region, address, version };
@@ -155,10 +145,11 @@ impl Session {
     }
 }
 
-/// A row of `Table::Leases`.
+/// A row of `Table::Leases`: which gateway has the exclusive right to download a blob or manifest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lease {
     pub session: SessionId,
-    /// The fencing token in force.
+    /// The fencing token of the current holder. It grows with each grant, so that commands of earlier holders can be
+    /// refused.
     pub token: FencingToken,
 }

@@ -1,4 +1,5 @@
-//! Applied changes as ordered, resumable streams. A watcher that is too slow is disconnected, so that it never blocks others.
+//! Applied changes as ordered, resumable streams. A watcher that is too slow is disconnected, so that it never blocks
+//! others.
 
 use std::collections::VecDeque;
 
@@ -9,7 +10,7 @@ use super::error::MetaError;
 use crate::epoch::Revision;
 use crate::metadata::outcome::{Change, WatchEvent};
 
-/// Publishes the changes that a host of the state machine has applied.
+/// Publishes the changes that the metadata's state machine has applied to all watchers.
 #[derive(Debug)]
 pub struct ChangeFeed {
     window: Mutex<Window>,
@@ -21,7 +22,7 @@ pub struct ChangeFeed {
 struct Window {
     /// The latest changes, oldest first.
     changes: VecDeque<Change>,
-    /// Changes at or below this revision were dropped.
+    /// Changes at or below this revision are no longer kept, so a watch cannot start before it.
     compacted: Revision,
     /// Every change at or below this revision has been published.
     reached: Revision,
@@ -44,7 +45,8 @@ enum Source {
 }
 
 impl ChangeFeed {
-    /// A feed that keeps the last `capacity` changes, and starts after `compacted`.
+    /// Creates a feed that keeps the last `capacity` changes. Changes up to the revision `compacted` are not available
+    /// from it.
     pub fn new(capacity: usize, compacted: Revision) -> Self {
         let (sender, _) = broadcast::channel(capacity);
         let window = Window { changes: VecDeque::new(), compacted, reached: compacted };
@@ -64,20 +66,22 @@ impl ChangeFeed {
         let _ = self.sender.send(Ok(WatchEvent::Changed(change)));
     }
 
-    /// Records that every change up to `revision` has been published. Watchers are informed by the next [`ChangeFeed::send_heartbeat`].
+    /// Records that every change up to `revision` has been published. Watchers are informed by the next
+    /// [`ChangeFeed::send_heartbeat`].
     pub fn reached(&self, revision: Revision) {
         let mut window = self.window.lock();
         window.reached = window.reached.max(revision);
     }
 
-    /// Sends the progress to all watchers, through the same channel as the changes, so that it cannot overtake one.
+    /// Sends the latest published revision to all watchers. It uses the same channel as the changes, so that it cannot
+    /// overtake a change.
     pub fn send_heartbeat(&self) {
         let window = self.window.lock();
         let _ = self.sender.send(Ok(WatchEvent::Progress(window.reached)));
     }
 
-    /// Drops all changes up to `revision`, as after the installation of a snapshot. Every running watch delivers what was
-    /// published before, and then ends with [`MetaError::Compacted`].
+    /// Drops all changes up to `revision`, as after the installation of a snapshot. Every running watch delivers what
+    /// was published before, and then ends with [`MetaError::Compacted`].
     pub fn compact(&self, revision: Revision) {
         let mut window = self.window.lock();
         window.changes.clear();
@@ -86,7 +90,8 @@ impl ChangeFeed {
         let _ = self.sender.send(Err(Skipped));
     }
 
-    /// Every change after `after`. The backlog ends with the progress so far.
+    /// Subscribes to the changes after the revision `after`. The watch first replays the changes that the feed has
+    /// kept, then reports the latest published revision, and then delivers new changes.
     ///
     /// # Errors
     /// [`MetaError::Compacted`] if some of the changes were dropped.
@@ -102,7 +107,8 @@ impl ChangeFeed {
 }
 
 impl Watch {
-    /// A watch for events from another source, such as a remote member. It ends with the first error.
+    /// Creates a watch that forwards the events of a channel, such as those from a remote raft member. It ends with the
+    /// first error.
     pub fn relay(events: mpsc::Receiver<Result<WatchEvent, MetaError>>) -> Self {
         Self(Source::Relay(events))
     }
@@ -110,8 +116,8 @@ impl Watch {
     /// The next event. Cancel safe: no event is lost.
     ///
     /// # Errors
-    /// [`MetaError::Compacted`] if this watcher was too slow, or history was skipped. [`MetaError::Unavailable`] if the host has
-    /// stopped.
+    /// [`MetaError::Compacted`] if this watcher was too slow, or history was skipped. [`MetaError::Unavailable`] if the
+    /// host has stopped.
     pub async fn next(&mut self) -> Result<WatchEvent, MetaError> {
         match &mut self.0 {
             Source::Feed { backlog, receiver } => {
@@ -131,7 +137,7 @@ impl Watch {
     /// The next change, skipping progress events.
     ///
     /// # Errors
-    /// The same as [`Watch::next`].
+    /// `MetaError::Compacted` if this watcher has missed changes, and `MetaError::Unavailable` if the node has stopped.
     pub async fn next_change(&mut self) -> Result<Change, MetaError> {
         loop {
             if let WatchEvent::Changed(change) = self.next().await? {

@@ -39,21 +39,23 @@ impl HalfHour {
         Day::of(self.start())
     }
 
-    /// Its position in its day, from 0.
+    /// The index of this half hour within its day, from 0 to 47.
     pub fn index(self) -> u8 {
         (self.0 % u64::from(HALF_HOURS_PER_DAY)) as u8
     }
 }
 
-/// The label of an account, such as `token:ci`. A CI job chooses its name, so the name is cut to a maximum length, and control
-/// characters are replaced: they could end the text inside a key, or control a terminal.
+/// Builds the label of an account, such as `token:ci`. A CI job chooses its own name, so the label is cut to a maximum
+/// length. Control characters are replaced, because they could act as a terminator in a database key, or control a
+/// terminal.
 pub fn account_label(kind: &str, name: &str) -> String {
     let separator = if name.is_empty() { "" } else { ":" };
     let chars = [kind, separator, name].into_iter().flat_map(str::chars).take(ACCOUNT_NAME_MAX);
     chars.map(|char| if char.is_control() { ' ' } else { char }).collect()
 }
 
-/// The first part of a job's project, or the namespace of a Kubernetes service account. Any other account is a team of its own.
+/// The team that an account label belongs to. For a CI job, that is the first segment of its project: `shop` for
+/// `job:shop/checkout`. For a Kubernetes service account, it is the namespace. Any other account is its own team.
 pub fn team(account: &str) -> &str {
     let Some(project) = account.strip_prefix("job:") else { return account };
     let first_part = match project.strip_prefix("system:serviceaccount:") {
@@ -94,12 +96,8 @@ impl Counts {
         *self == Self::default()
     }
 
-    /// Whether an upstream failed, or was still paused after it had failed.
-    pub fn has_faults(&self) -> bool {
-        self.upstream_faults > 0 || self.paused_requests > 0
-    }
-
-    /// Served minus downloaded bytes. Negative if content was downloaded and not pulled, for example by a warm-up.
+    /// Bytes served to clients minus bytes downloaded from upstreams. Negative if more was downloaded than pulled, as
+    /// when images are fetched in advance.
     pub fn saved_bytes(&self) -> i64 {
         let signed = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
         signed(self.served_bytes) - signed(self.downloaded_bytes)
@@ -107,7 +105,8 @@ impl Counts {
 }
 
 impl HalfHourCounts {
-    /// Packs counts by the index of their half hour, without `last_pulled_at`.
+    /// Packs the counts of a day's half hours into one list of numbers. Each half hour becomes its index, a bit mask of
+    /// the counts that are not zero, and those counts. `last_pulled_at` is left out.
     pub fn pack(half_hours: BTreeMap<u8, Counts>) -> Self {
         let mut numbers = Vec::new();
         for (index, mut counts) in half_hours {
@@ -160,7 +159,7 @@ impl StatisticsQuery {
         Self { series: series.into(), from: from.0, to: to.0, limit: limits::STATISTICS_SUMS_MAX, ..Self::default() }
     }
 
-    /// Whether rows by day can answer the query.
+    /// Whether the query can be answered from the daily rows, without reading the rows by half hour.
     pub fn reads_days(&self) -> bool {
         self.series().has_days() && matches!(self.resolution(), Resolution::Day | Resolution::Total)
     }
@@ -176,7 +175,9 @@ mod tests {
     fn counts() -> impl Strategy<Value = Counts> {
         vec(prop_oneof![Just(0), any::<u64>()], 13).prop_map(|numbers| {
             let mut counts = Counts::default();
-            counts.sums().into_iter().zip(numbers).for_each(|(count, number)| *count = number);
+            for (count, number) in counts.sums().into_iter().zip(numbers) {
+                *count = number;
+            }
             counts
         })
     }

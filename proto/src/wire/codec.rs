@@ -1,4 +1,4 @@
-//! The trait that every stored or sent value implements.
+//! The trait that converts stored and transmitted values to and from protobuf.
 
 /// Stored or received bytes do not match the schema.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -22,7 +22,7 @@ impl DecodeError {
     }
 }
 
-/// A domain value with exactly one stored form.
+/// A domain type that is stored or sent as exactly one protobuf message type.
 pub trait Record: Sized {
     /// The generated message.
     type Message: prost::Message + Default;

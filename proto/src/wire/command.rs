@@ -1,51 +1,19 @@
-//! Commands: domain ↔ protobuf, as one table for both directions.
+//! Commands: domain ↔ protobuf.
 
 use super::codec::{DecodeError, Record};
 use super::field_types::WireField;
-use super::fields::required;
-use super::lease::{access_by_head_from, access_by_head_to, completion_from, completion_to};
-use super::{configure, identity};
-use crate::cache::entry::{Route, TagKey};
+use crate::cache::entry::TagKey;
 use crate::cache::lease::AcquireRequest;
-use crate::configuration::ConfigurationQuota;
+use crate::configuration::registry::{GroupId, GroupRef};
+use crate::image::name::Reference;
 use crate::metadata::command::{Bootstrap, Command, Proposal, PutToken};
 use crate::metadata::fleet::Registration;
 use crate::pb::meta::v1 as pb;
-use crate::pb::meta::v1::proposal::Command as Pb;
 use crate::time::Timestamp;
 
-/// Defines `command_to` and `command_from`, each as one exhaustive `match`.
-///
-/// A row of `both` is `[command] = Message { fields }`. The command is a pattern when encoding and an expression when
-/// decoding. It names its values as the message names its fields, and [`WireField`] converts each of them. `to` and
-/// `from` are ordinary match arms for the other commands.
-macro_rules! conversions {
-    (
-        both { $([$($command:tt)*] = $message:ident { $($field:ident),* },)* }
-        to { $($to:tt)* }
-        from { $($from:tt)* }
-    ) => {
-        fn command_to(command: &Command) -> Pb {
-            match command {
-                $($($command)* => Pb::$message(pb::$message { $($field: WireField::to_wire($field)),* }),)*
-                $($to)*
-            }
-        }
-
-        fn command_from(command: Pb) -> Result<Command, DecodeError> {
-            Ok(match command {
-                $(Pb::$message(pb::$message { $($field),* }) => {
-                    $(let $field = WireField::from_wire($field, stringify!($message), stringify!($field))?;)*
-                    $($command)*
-                })*
-                $($from)*
-            })
-        }
-    };
-}
-
-conversions! {
-    both {
+variant_by_variant! {
+    Command => proposal::Command;
+    messages {
         [Command::Bootstrap(Bootstrap { group_path, registry_name, upstreams })] =
             Bootstrap { group_path, registry_name, upstreams },
         [Command::CreateGroup(path)] = CreateGroup { path },
@@ -82,11 +50,15 @@ conversions! {
         [Command::DeleteIdentityProvider(id)] = DeleteIdentityProvider { id },
         [Command::PutClaimRule { id, settings, at_most }] = PutClaimRule { id, settings, at_most },
         [Command::DeleteClaimRule(id)] = DeleteClaimRule { id },
+        [Command::PutGitLab { url, rules }] = PutGitlab as PutGitLab { url, rules },
+        [Command::DeleteGitLab] = DeleteGitlab as DeleteGitLab {},
 
         [Command::CreateCleanupPolicy { group, settings }] = CreateCleanupPolicy { group, settings },
         [Command::DeleteCleanupPolicy(group)] = DeleteCleanupPolicy { group },
-        [Command::BeginCleanup { group, keep: keep_seconds }] = BeginCleanup { group, keep_seconds },
-        [Command::DropUnused { group, run, confirmed }] = DropUnused { group, run, confirmed },
+        [Command::EvictUnused { region, group, protected, confirmed }] =
+            EvictUnused { region, group, protected, confirmed },
+        [Command::DropUnused { group, upstream, unused_since, after }] =
+            DropUnused { group, upstream, unused_since, after },
 
         [Command::OpenSession(Registration { gateway, region, address, version })] =
             OpenSession { gateway, region, address, version },
@@ -95,6 +67,8 @@ conversions! {
             Acquire { session, key, entry, upstream_epoch, region, unreadable },
         [Command::Release { key, token }] = Release { key, token },
 
+        [Command::RecordRoute(TagKey { registry, repository, tag }, route)] =
+            RecordRoute { registry, repository, tag, route },
         [Command::RecordUsage { region, touches }] = RecordUsage { region, touches },
         [Command::RecordStories(stories)] = RecordStories { stories },
         [Command::RecordStatistics(rows)] = RecordStatistics { rows },
@@ -103,44 +77,42 @@ conversions! {
         [Command::DropInvalidated] = DropInvalidated {},
         [Command::Sweep(confirmed)] = Sweep { confirmed },
     }
+    values {
+        [Command::CreateRegistry(create)] = CreateRegistry(create),
+        [Command::UpdateRegistry(update)] = UpdateRegistry(update),
+        [Command::CreateToken(create)] = CreateToken(create),
+        [Command::UpdateCleanupPolicy(update)] = UpdateCleanupPolicy(update),
+        [Command::Complete(completion)] = Complete(completion),
+        [Command::RecordAccess(access)] = RecordAccess(access),
+        [Command::EvictObjects(eviction)] = EvictObjects(eviction),
+    }
     to {
-        // The limits are fields of the proposal.
-        Command::Within { command, .. } => command_to(command),
-        Command::CreateRegistry(create) => Pb::CreateRegistry(configure::create_registry_to(create)),
-        Command::UpdateRegistry(update) => Pb::UpdateRegistry(configure::update_registry_to(update)),
-        Command::CreateToken(create) => Pb::CreateToken(create.to_message()),
-        Command::PutGitLab { url, rules } => {
-            Pb::PutGitlab(pb::PutGitLab { url: url.as_str().to_owned(), rules: identity::project_rules_to(rules) })
-        }
-        Command::DeleteGitLab => Pb::DeleteGitlab(pb::DeleteGitLab {}),
-        Command::UpdateCleanupPolicy(update) => Pb::UpdateCleanupPolicy(update.to_message()),
-        Command::EndCleanup(end) => Pb::EndCleanup(end.to_message()),
-        Command::Complete(completion) => Pb::Complete(completion_to(completion)),
-        Command::RecordAccess(confirmed) => Pb::RecordAccess(access_by_head_to(confirmed)),
-        Command::EvictObjects(eviction) => Pb::EvictObjects(eviction.to_message()),
-        Command::RecordRoute(key, route) => {
-            let pb::TagQuery { registry, repository, tag } = key.to_message();
-            Pb::RecordRoute(pb::RecordRoute { registry, repository, tag, route: Some(route.to_message()) })
-        }
+        // The quota and its flag are encoded as fields of `Proposal`, so only the inner command is encoded here.
+        Command::Within { command, .. } => WireField::to_wire(&**command),
+    }
+    from {}
+}
+
+variant_by_variant! {
+    Reference => reference::Kind in Reference.kind;
+    values {
+        [Reference::Tag(tag)] = Tag(tag),
+        [Reference::Digest(digest)] = Digest(digest),
+    }
+}
+
+variant_by_variant! {
+    GroupRef => create_registry::Group;
+    values {
+        [GroupRef::Path(path)] = GroupPath(path),
+    }
+    to {
+        GroupRef::Id(id) => pb::create_registry::Group::GroupId(id.0),
     }
     from {
-        Pb::CreateRegistry(m) => Command::CreateRegistry(configure::create_registry_from(m)?),
-        Pb::UpdateRegistry(m) => Command::UpdateRegistry(configure::update_registry_from(m)?),
-        Pb::CreateToken(m) => Command::CreateToken(Record::from_message(m)?),
-        Pb::PutGitlab(m) => Command::PutGitLab {
-            url: identity::url(&m.url, "PutGitLab")?,
-            rules: identity::project_rules_from(m.rules)?,
-        },
-        Pb::DeleteGitlab(pb::DeleteGitLab {}) => Command::DeleteGitLab,
-        Pb::UpdateCleanupPolicy(m) => Command::UpdateCleanupPolicy(Record::from_message(m)?),
-        Pb::EndCleanup(m) => Command::EndCleanup(Record::from_message(m)?),
-        Pb::Complete(m) => Command::Complete(completion_from(m)?),
-        Pb::RecordAccess(m) => Command::RecordAccess(access_by_head_from(m)?),
-        Pb::EvictObjects(m) => Command::EvictObjects(Record::from_message(m)?),
-        Pb::RecordRoute(pb::RecordRoute { registry, repository, tag, route }) => Command::RecordRoute(
-            TagKey::from_message(pb::TagQuery { registry, repository, tag })?,
-            Route::from_message(required(route, "RecordRoute", "route")?)?,
-        ),
+        pb::create_registry::Group::GroupId(id) => {
+            GroupRef::Id(GroupId::from_number(id).ok_or(DecodeError::field("CreateRegistry", "group"))?)
+        }
     }
 }
 
@@ -149,20 +121,17 @@ impl Record for Proposal {
 
     fn to_message(&self) -> pb::Proposal {
         let (quota, open_shared_upstreams) = match self.command {
-            Command::Within { quota, open_shared_upstreams, .. } => {
-                let quota = pb::ConfigurationQuota { per_group: quota.per_group, total: quota.total };
-                (Some(quota), open_shared_upstreams)
-            }
+            Command::Within { quota, open_shared_upstreams, .. } => (Some(quota.to_message()), open_shared_upstreams),
             _ => (None, false),
         };
-        pb::Proposal { at: self.at.0, command: Some(command_to(&self.command)), quota, open_shared_upstreams }
+        pb::Proposal { at: self.at.0, command: self.command.to_wire(), quota, open_shared_upstreams }
     }
 
     fn from_message(m: pb::Proposal) -> Result<Self, DecodeError> {
-        let command = command_from(required(m.command, "Proposal", "command")?)?;
+        let command = Command::from_wire(m.command, "Proposal", "command")?;
         let command = match m.quota {
             Some(quota) => Command::Within {
-                quota: ConfigurationQuota { per_group: quota.per_group, total: quota.total },
+                quota: Record::from_message(quota)?,
                 open_shared_upstreams: m.open_shared_upstreams,
                 command: Box::new(command),
             },

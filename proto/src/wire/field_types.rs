@@ -1,46 +1,59 @@
 //! The protobuf form of each type that occurs as a field of a command or a record.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::codec::{DecodeError, Record};
-use super::fields;
-use super::object;
-use crate::cache::entry::{ContentKind, EntryRef, ObjectKey};
+use crate::cache::entry::{BlobLocation, ContentAccess, ContentKind, EntryRef, ObjectKey, Route, TagEntry, Usage};
 use crate::cache::lease::{GatewayId, LeaseKey, SessionId};
-use crate::cache::object::{EvictionPosition, ProtectedImages, StoreUsage};
+use crate::cache::object::{EvictionPosition, ProtectedImages, StoreUsage, StoredObject};
 use crate::cache::tag_history::TagHistory;
-use crate::configuration::cleanup_policy::CleanupSettings;
-use crate::configuration::identity_provider::{ClaimRuleSettings, ProviderSettings};
+use crate::configuration::cleanup_policy::{Cadence, CleanupSettings, KeepDays};
+use crate::configuration::counterpart::CounterpartExceptions;
+use crate::configuration::identity_provider::{
+    ClaimRuleSettings, Claims, Jwks, ProjectRules, ProviderKind, ProviderSettings, WebUrl,
+};
 use crate::configuration::prefix::Prefix;
 use crate::configuration::registry::{
     ClaimRuleId, GroupId, GroupPath, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId,
-    UpstreamId,
+    UpstreamId, WarmUp,
 };
-use crate::configuration::rule::{ImagePattern, Note, TagPattern, TeamPattern};
+use crate::configuration::rule::{
+    Effect, ImagePattern, Note, OwnedImages, RegistryRules, Rules, TagPattern, TeamPattern,
+};
 use crate::configuration::secret::SealedSecret;
 use crate::configuration::token::{Role, Token, TokenHash};
-use crate::configuration::upstream::{CredentialId, UpstreamSettings};
+use crate::configuration::upstream::{
+    AuthMethod, Base, CredentialId, OnError, OnNotFound, UpstreamSettings, UpstreamUrl,
+};
 use crate::day::Day;
 use crate::epoch::{Epoch, FencingToken, Revision};
-use crate::image::digest::Digest;
+use crate::image::digest::{Algorithm, Digest};
 use crate::image::media_type::MediaType;
 use crate::image::name::{Reference, RepositoryName, Tag};
+use crate::image::namespace::Namespace;
+use crate::image::pattern::Pattern;
+use crate::metadata::fleet::Report;
+use crate::metadata::query::Consistency;
+use crate::metadata::row::EntryCount;
 use crate::pb::meta::v1 as pb;
 use crate::records::story::Cause;
 use crate::records::story::search_terms::SearchTerms;
-use crate::text::DisplayName;
-use crate::time::Timestamp;
+use crate::text::{Description, DisplayName};
+use crate::time::{Timestamp, millis};
 
-/// A value that is a `Wire` in a generated message.
+/// Converts a domain value to and from `Wire`, the type of its field in a generated protobuf message.
 pub(crate) trait WireField<Wire>: Sized {
     fn to_wire(&self) -> Wire;
 
-    /// The names of the message and the field are for errors.
+    /// Converts and validates a field. `message` and `field` are only used in the error.
     fn from_wire(wire: Wire, message: &'static str, field: &'static str) -> Result<Self, DecodeError>;
 }
 
-/// Implements [`WireField`]. A row is `domain types => wire type: to_wire, from_wire;`. `from_wire` returns `None` for an invalid value.
+/// Implements [`WireField`]. A row is `domain types => wire type: to_wire, from_wire;`. `from_wire` returns `None` for
+/// an invalid value.
 macro_rules! wire_fields {
     ($($($domain:ty),+ => $wire:ty: $to:expr, $from:expr;)*) => {$($(
         impl WireField<$wire> for $domain {
@@ -58,33 +71,132 @@ macro_rules! wire_fields {
 }
 
 wire_fields! {
-    bool, u8, u32, u64, String => Self: Clone::clone, Some;
+    bool, i64, u8, u32, u64, String => Self: Clone::clone, Some;
     u16 => u32: |number| (*number).into(), |number| number.try_into().ok();
-    usize => u64: |limit| *limit as u64, |limit| Some(fields::count(limit));
-    Duration => u64: Duration::as_secs, |seconds| Some(Duration::from_secs(seconds));
+    // A limit that is too large for `usize` is decoded as `usize::MAX`, which means no limit.
+    usize => u64: |limit| *limit as u64, |limit| Some(Self::try_from(limit).unwrap_or(Self::MAX));
+    Duration => u64: |duration| millis(*duration), |number| Some(Self::from_millis(number));
     Day => u32: |day| day.0, |number| Some(Self(number));
+    Cadence, KeepDays => u32: |span| span.days().into(), |days| Self::new(days.into()).ok();
     ClaimRuleId, Epoch, EvictionPosition, FencingToken, GroupId, IdentityProviderId, LinkId, RegistryId, Revision, SessionId,
     SigningKeyId, Timestamp, TokenId, UpstreamId => u64: |value| value.0, |number| Some(Self(number));
-    ContentKind => i32: |kind| fields::kind_to(*kind), |kind| fields::kind_from(kind, "").ok();
-    Role => i32: |role| fields::role_to(*role), |role| fields::role_from(role, "").ok();
+    Option<RegistryId> => u64: |id| id.map_or(0, |id| id.0), |id| Some((id != 0).then_some(RegistryId(id)));
+    AuthMethod => i32: |method| (*method).into(), |number| number.try_into().ok();
 
     GatewayId => String: |id| id.0.clone(), |text| Some(Self(text));
+    Arc<str> => String: ToString::to_string, |text| Some(text.into());
+    Base => String: |base| base.as_str().to_owned(), |text| Some(Self::from_stored(text));
     Cause => String: |cause| cause.name().to_owned(), |name| Some(Self::from_name(&name));
     SearchTerms => String: ToString::to_string, |text| Some(Self::of(&text));
-    IpAddr, Note, Prefix, ProtectedImages, Reference => String: ToString::to_string, |text| text.parse().ok();
-    DisplayName, GroupPath, ImagePattern, MediaType, RegionId, RepositoryName, Tag, TagPattern, TeamPattern
-        => String: |text| text.as_str().to_owned(), |text| text.parse().ok();
+    IpAddr, Namespace, Note, Prefix, ProtectedImages, Reference
+        => String: ToString::to_string, |text| text.parse().ok();
+    Description, DisplayName, GroupPath, ImagePattern, MediaType, Pattern, RegionId, RepositoryName, Tag, TagPattern,
+    TeamPattern, UpstreamUrl, WebUrl => String: |text| text.as_str().to_owned(), |text| text.parse().ok();
+    Jwks => Option<String>:
+        |jwks| match jwks { Self::Discovery => None, Self::Url(url) => Some(url.to_wire()) },
+        |url| url.map_or(Some(Self::Discovery), |url| valid(url).map(Self::Url));
 
-    Digest => Vec<u8>: |digest| digest.hash().to_vec(), |hash| fields::digest(&hash, "").ok();
+    Digest => Vec<u8>: |digest| digest.hash().to_vec(), |hash| digest_of(&hash);
     CredentialId, TokenHash => Vec<u8>: |hash| hash.0.to_vec(), |bytes| bytes.try_into().ok().map(Self);
-    [u8; 20], [u8; 32] => Vec<u8>: |bytes| bytes.to_vec(), |bytes| bytes.try_into().ok();
+    [u8; 8], [u8; 12], [u8; 32] => Vec<u8>: |bytes| bytes.to_vec(), |bytes| bytes.try_into().ok();
     u128 => Vec<u8>: |id| id.to_be_bytes().to_vec(), |bytes| bytes.try_into().ok().map(Self::from_be_bytes);
 
-    EntryRef => Option<pb::EntryRef>: |entry| Some(fields::entry_to(entry)), |entry| fields::entry_from(entry).ok();
-    LeaseKey => Option<pb::LeaseKey>: |key| Some(fields::key_to(key)), |key| fields::key_from(key).ok();
-    (Revision, ObjectKey) => pb::RetiredRef: object::retired_ref_to, |m| object::retired_ref_from(&m).ok();
+    // Collections that are encoded as repeated protobuf fields.
+    Claims => Vec<pb::Claim>: |claims| list(claims.as_slice()), |claims| Self::new(valid(claims)?).ok();
+    ProjectRules => Vec<pb::ProjectRule>: |rules| list(rules.as_slice()), |rules| Self::new(valid(rules)?).ok();
+    Rules => Vec<pb::Rule>: |rules| list(rules.as_slice()), |rules| Self::new(valid(rules)?).ok();
+    RegistryRules => Vec<pb::Rule>: |rules| rules.to_vec().to_wire(), |rules| Self::new(valid(rules)?).ok();
+    OwnedImages => Vec<String>: |images| list(images.patterns()), |texts| Self::parse(&texts).ok();
+    CounterpartExceptions => Vec<String>: Self::texts, |texts| Self::parse(&texts).ok();
     TagHistory => Vec<pb::SeenDigest>: |history| history.iter().map(Record::to_message).collect(),
         |history| history.into_iter().map(|seen| Record::from_message(seen).ok()).collect();
+    BTreeSet<GroupId> => Vec<u64>: |groups| groups.iter().map(|group| group.0).collect(),
+        |ids| Some(ids.into_iter().map(GroupId).collect());
+    BTreeMap<GroupId, u64> => Vec<pb::GroupEntries>:
+        |weights| weights.iter().map(|(group, weight)| pb::GroupEntries { group: group.0, weight: *weight }).collect(),
+        |weights| Some(weights.into_iter().map(|m| (GroupId(m.group), m.weight)).collect());
+
+    // Messages without a domain type of their own.
+    Box<TagEntry> => Option<pb::TagEntry>: |row| Some(row.to_message()), |m| valid(m).map(Box::new);
+    RegistryRules => pb::RegistryRules: |rules| pb::RegistryRules { rules: rules.to_wire() }, |m| valid(m.rules);
+    Option<Description> => pb::NewDescription: |new| pb::NewDescription { text: new.to_wire() }, |m| valid(m.text);
+    Option<WarmUp> => pb::NewWarmUp: |new| pb::NewWarmUp { warm_up: new.clone() }, |m| Some(m.warm_up);
+    ObjectKey => pb::Object:
+        |key| pb::Object { digest: key.digest.to_wire(), token: key.token.0, size: 0 },
+        |m| object_key(&m.digest, m.token);
+    (Revision, ObjectKey) => pb::RetiredRef:
+        |(revision, key)| pb::RetiredRef { revision: revision.0, digest: key.digest.to_wire(), token: key.token.0 },
+        |m| Some((Revision(m.revision), object_key(&m.digest, m.token)?));
+    (RegionId, BlobLocation) => pb::RemoteLocation:
+        |(region, location)| pb::RemoteLocation { region: region.to_wire(), location: location.to_wire() },
+        |m| Some((valid(m.region)?, valid(m.location)?));
+    (UpstreamId, EntryCount) => pb::UpstreamEntries:
+        |(upstream, count)| pb::UpstreamEntries { upstream: upstream.0, count: count.to_wire() },
+        |m| Some((UpstreamId(m.upstream), valid(m.count)?));
+}
+
+/// Decodes a value that is nested in a field. The error is dropped, because the caller reports the whole field as
+/// invalid.
+fn valid<Wire, T: WireField<Wire>>(wire: Wire) -> Option<T> {
+    T::from_wire(wire, "", "").ok()
+}
+
+fn list<Wire, T: WireField<Wire>>(values: &[T]) -> Vec<Wire> {
+    values.iter().map(T::to_wire).collect()
+}
+
+fn digest_of(hash: &[u8]) -> Option<Digest> {
+    let algorithm = if hash.len() == Algorithm::Sha512.hash_len() { Algorithm::Sha512 } else { Algorithm::Sha256 };
+    Digest::from_hash(algorithm, hash)
+}
+
+fn object_key(hash: &[u8], token: u64) -> Option<ObjectKey> {
+    Some(ObjectKey { digest: digest_of(hash)?, token: FencingToken(token) })
+}
+
+/// Implements [`WireField`] for enums without data. A row is `Name { Variant = ProtobufValue }`.
+macro_rules! wire_enums {
+    ($($name:ident { $($variant:ident = $value:ident),* })*) => {$(
+        impl WireField<i32> for $name {
+            fn to_wire(&self) -> i32 {
+                match self {
+                    $(Self::$variant => pb::$name::$value.into(),)*
+                }
+            }
+
+            fn from_wire(wire: i32, message: &'static str, field: &'static str) -> Result<Self, DecodeError> {
+                match pb::$name::try_from(wire) {
+                    $(Ok(pb::$name::$value) => Ok(Self::$variant),)*
+                    Err(_) => Err(DecodeError::field(message, field)),
+                }
+            }
+        }
+    )*};
+}
+
+wire_enums! {
+    ContentKind { Blob = Blob, Manifest = Manifest }
+    Effect {
+        Allow = Allow, Deny = Deny, Warn = Warn, Replace = Replace, Pin = Pin, Cooldown = Cooldown, Release = Release
+    }
+    OnError { Stop = Stop, Next = Next }
+    OnNotFound { Stale = Stale, Gone = Gone }
+    ProviderKind { Generic = Generic, GitLab = Gitlab, GitHub = Github, Kubernetes = Kubernetes }
+    Role { Reader = Reader, Maintainer = Maintainer, Admin = Admin }
+}
+
+impl WireField<i32> for Consistency {
+    fn to_wire(&self) -> i32 {
+        match self {
+            Self::Linearizable => pb::Consistency::Linearizable.into(),
+            Self::Local => pb::Consistency::Local.into(),
+        }
+    }
+
+    /// An unknown value is read as the strictest consistency.
+    fn from_wire(wire: i32, _: &'static str, _: &'static str) -> Result<Self, DecodeError> {
+        Ok(if wire == i32::from(pb::Consistency::Local) { Self::Local } else { Self::Linearizable })
+    }
 }
 
 /// Implements [`WireField`] for optional values whose absence is an empty text or no bytes.
@@ -102,32 +214,19 @@ macro_rules! empty_if_absent {
     )*};
 }
 
-empty_if_absent!(Digest => Vec<u8>, [u8; 20] => Vec<u8>, u128 => Vec<u8>);
+empty_if_absent!(Digest => Vec<u8>, Prefix => String, u128 => Vec<u8>);
 
-/// Implements [`WireField`] for messages that must be present. In protobuf, every field that is a message may be absent.
+/// Implements [`WireField`] for records whose message must be present.
 macro_rules! required_messages {
-    ($($domain:ident),*) => {$(
-        impl WireField<Option<pb::$domain>> for $domain {
-            fn to_wire(&self) -> Option<pb::$domain> {
-                Some(self.to_message())
-            }
-
-            fn from_wire(wire: Option<pb::$domain>, message: &'static str, field: &'static str) -> Result<Self, DecodeError> {
-                Self::from_message(fields::required(wire, message, field)?)
-            }
-        }
-    )*};
+    ($($domain:ident),*) => {
+        $(required_field!($domain => pb::$domain);)*
+    };
 }
 
-required_messages!(
-    ClaimRuleSettings,
-    CleanupSettings,
-    ProviderSettings,
-    SealedSecret,
-    StoreUsage,
-    Token,
-    UpstreamSettings
-);
+required_messages! {
+    BlobLocation, ClaimRuleSettings, CleanupSettings, ContentAccess, EntryCount, EntryRef, LeaseKey, ProviderSettings,
+    Reference, Report, Route, SealedSecret, StoreUsage, StoredObject, TagEntry, Token, UpstreamSettings, Usage
+}
 
 impl<R: Record> WireField<R::Message> for R {
     fn to_wire(&self) -> R::Message {
@@ -151,7 +250,7 @@ impl<Wire, T: WireField<Wire>> WireField<Option<Wire>> for Option<T> {
 
 impl<Wire, T: WireField<Wire>> WireField<Vec<Wire>> for Vec<T> {
     fn to_wire(&self) -> Vec<Wire> {
-        self.iter().map(T::to_wire).collect()
+        list(self)
     }
 
     fn from_wire(wire: Vec<Wire>, message: &'static str, field: &'static str) -> Result<Self, DecodeError> {

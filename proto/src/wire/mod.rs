@@ -1,32 +1,28 @@
 //! The protobuf form of every persisted value, and the conversions to and from the domain types.
 //!
-//! A new field begins in `proto/schema/`, from which the code in [`crate::pb`] is generated. Most messages then need one more name in the
-//! table of `records.rs` or `command.rs`. The other files convert the messages whose shape differs from that of their domain type.
-//! What a value means and which values are valid is defined by its domain type.
+//! A new field is first added to `proto/schema/`, from which the code in [`crate::pb`] is generated. Its name is then
+//! added to a row of the macro call that generates both encoding and decoding. For example, the row
+//! `Lease { session, token }` converts the struct `Lease` with its two fields. The rows for structs are in
+//! `field_by_field.rs` and `reshaped.rs`, and those for enums in `command.rs`, `lease.rs`, `outcome.rs` and `query.rs`.
+//! `macros.rs` explains their syntax. The domain type defines what a value means and which values are valid.
 
-mod cleanup;
+#[macro_use]
+mod macros;
+
 mod codec;
 mod command;
-mod configure;
-mod content;
-mod entries;
+mod field_by_field;
 mod field_types;
-mod fields;
-mod fleet;
-mod identity;
+mod hand_written;
 mod lease;
-mod object;
 mod outcome;
 mod query;
-mod records;
-mod rule;
-mod story;
-mod upstream;
+mod reshaped;
 
 pub use codec::{DecodeError, Record};
-pub use entries::group_of_row;
-pub use fleet::KeepAlive;
-pub use query::{AwaitRelease, ReadRequest};
+pub use hand_written::group_of_row;
+pub use lease::{AwaitRelease, KeepAlive};
+pub use query::ReadRequest;
 
 #[cfg(test)]
 mod round_trip_tests;

@@ -1,8 +1,9 @@
-//! Where the identity of a machine at AWS comes from, for buckets and for registries.
+//! Helpers for getting AWS credentials from the machine that Roadstead runs on, for S3 buckets and for registries.
 
 use object_store::aws::AmazonS3Builder;
 
-/// The library's settings from the environment, with the metadata service that the variables of the AWS SDKs name.
+/// An S3 client builder with the settings from the environment. It also applies the variables by which the AWS SDKs
+/// select the endpoint of the instance metadata service.
 pub fn aws_from_environment() -> AmazonS3Builder {
     let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     let is_ipv6 =
@@ -15,8 +16,8 @@ pub fn aws_from_environment() -> AmazonS3Builder {
     }
 }
 
-/// What to do if a request has failed, and `text` shows that it was the one for a session of the metadata service. The response to
-/// that request has a hop limit, so by default it does not reach a container.
+/// Advice for the operator if the error `text` shows that the request for a session token of the EC2 instance metadata
+/// service failed. The response to that request has a hop limit, so by default it does not reach a container.
 pub fn hop_limit_advice(text: &str) -> Option<&'static str> {
     text.contains("/latest/api/token").then_some(
         "no credentials were found: set them, or run on an instance that has a role; a container there needs a hop limit of 2, \

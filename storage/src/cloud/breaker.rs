@@ -1,32 +1,33 @@
 //! The circuit breaker of a bucket. While the bucket does not answer, requests fail at once, so that pulls go to the upstream
 //! without waiting. Probes in the background find out when it answers again.
 //!
-//! Pulls do not probe, because such a pull would wait. A process that starts without its bucket keeps the breaker open until the
-//! layout of the bucket is checked.
+//! Pulls are never used as probes, because such a pull would have to wait. If the bucket is unavailable when the
+//! process starts, the breaker stays open until the bucket has passed the start-up checks.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use object_store::{ObjectStore, ObjectStoreExt as _};
 use parking_lot::{Mutex, MutexGuard};
+use roadstead_proto::limits;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tracing::{info, warn};
 
-use crate::key;
+use crate::paths;
 
-/// Consecutive failed reads that open the breaker: all attempts of two requests.
+/// Consecutive failed reads that open the circuit breaker. That is two requests with four attempts each.
 const FAILURES_MAX: u32 = 8;
-/// Interval of probes. A probe does not wait for the previous one, which may hang although the bucket has recovered.
-const PROBE_EVERY: Duration = Duration::from_secs(1);
-/// Most concurrent probes.
+/// Interval of requests to an unavailable bucket. A probe does not wait for the previous one, which may hang although
+/// the bucket has recovered.
+pub(crate) const BUCKET_PROBE_EVERY: Duration = Duration::from_secs(1);
+/// Most concurrent probe requests to a bucket that does not answer.
 const PROBES_MAX: usize = 32;
-/// Two response bodies that stall within this time open the breaker. A single one may be a dead connection.
+/// The circuit breaker opens if two response bodies stall within this time. A single stall may just be a dead
+/// connection.
 const STALLS_WITHIN: Duration = Duration::from_secs(30);
-/// Pause before the first probe after that. A probe has no body, so it says nothing about stalls.
-const STALL_PAUSE: Duration = Duration::from_secs(10);
 
-/// See the module documentation.
+/// The circuit breaker of a bucket: makes requests fail at once while the bucket does not answer.
 pub(crate) struct Breaker {
     /// The URL of the bucket, for the log.
     bucket: String,
@@ -39,11 +40,12 @@ pub(crate) struct Breaker {
 struct BreakerState {
     /// The fault that opened the breaker.
     opened_by: Option<String>,
-    /// Why the checks of the start have not passed yet. A probe does not end this.
+    /// Why the bucket has not passed its start-up checks yet. Requests are refused while this is set, even after a
+    /// successful probe.
     unchecked: Option<String>,
     answered_at: Option<Instant>,
     stalled_at: Option<Instant>,
-    /// Reads that failed since the last answer.
+    /// The number of reads that have failed since the bucket last answered.
     failures: u32,
     has_failed: bool,
 }
@@ -59,7 +61,7 @@ impl Breaker {
         Arc::new(Self { bucket, probed, state: Mutex::default() })
     }
 
-    /// Why no request may be sent now.
+    /// The error message for a request if the breaker is open. `None` if requests may be sent.
     pub(super) fn refusal(&self) -> Option<String> {
         let state = self.state.lock();
         let cause = state.unchecked.as_ref().or(state.opened_by.as_ref())?;
@@ -71,7 +73,8 @@ impl Breaker {
         self.state.lock().has_failed
     }
 
-    /// Refuses all requests for this reason, until it is `None` again.
+    /// Refuses all requests with `cause` as the reason, because the start-up checks have not passed. `None` allows
+    /// requests again.
     pub(crate) fn set_unchecked(&self, cause: Option<String>) {
         self.state.lock().unchecked = cause;
     }
@@ -82,7 +85,7 @@ impl Breaker {
         state.failures = 0;
     }
 
-    /// Notes a failed request. Failed writes open nothing, because a full bucket can still be read.
+    /// Records a failed request. Only failed reads can open the breaker, because a full bucket can still be read.
     pub(super) fn failed(self: &Arc<Self>, is_read: bool, cause: String) {
         let mut state = self.state.lock();
         state.has_failed = true;
@@ -92,7 +95,8 @@ impl Breaker {
         }
     }
 
-    /// Notes a request without an answer. That is an outage unless another request was answered meanwhile.
+    /// Records a request that timed out. This opens the breaker, unless another request was answered since this one was
+    /// sent.
     pub(super) fn timed_out(self: &Arc<Self>, sent_at: Instant, cause: String) {
         let mut state = self.state.lock();
         state.has_failed = true;
@@ -106,7 +110,9 @@ impl Breaker {
         let mut state = self.state.lock();
         state.has_failed = true;
         if state.stalled_at.replace(Instant::now()).is_some_and(|at| at.elapsed() < STALLS_WITHIN) {
-            self.open(state, cause, STALL_PAUSE);
+            // The first probe is delayed, because it is a HEAD request and may succeed although response bodies still
+            // stall.
+            self.open(state, cause, limits::BUCKET_RETRY_PAUSE);
         }
     }
 
@@ -127,16 +133,17 @@ impl Breaker {
 async fn close_when_answered(breaker: Weak<Breaker>, pause: Duration) {
     sleep(pause).await;
     let mut probes = JoinSet::new();
-    let mut ticks = interval(PROBE_EVERY);
+    let mut ticks = interval(BUCKET_PROBE_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             _ = ticks.tick(), if probes.len() < PROBES_MAX => {
                 let Some(client) = breaker.upgrade().map(|breaker| Arc::clone(&breaker.probed)) else { return };
-                probes.spawn(async move { client.head(&key::MARKER.into()).await });
+                probes.spawn(async move { client.head(&paths::MARKER.into()).await });
             }
             Some(probed) = probes.join_next() => {
-                // A refusal and "not found" are answers too: the callers report them.
+                // "Access denied" and "not found" close the breaker too: the bucket is reachable, and later requests
+                // report these errors themselves.
                 if !matches!(probed, Err(_) | Ok(Err(object_store::Error::Generic { .. }))) {
                     break;
                 }

@@ -1,4 +1,5 @@
-//! The file with the certificate authorities of an object store, and HTTP clients that follow its changes.
+//! The file with the certificate authorities of an object store, and HTTP clients that are rebuilt when that file
+//! changes.
 
 use std::io;
 use std::path::PathBuf;
@@ -36,7 +37,7 @@ impl CaFile {
         Ok(Self { pem: Arc::new(Mutex::new(std::fs::read(&path)?.into())), path })
     }
 
-    /// The content in use.
+    /// The PEM content of the file, as it was last loaded.
     pub fn pem(&self) -> Bytes {
         self.pem.lock().clone()
     }
@@ -77,7 +78,7 @@ impl HttpConnector for Connector {
 struct ReloadingClient {
     file: CaFile,
     options: ClientOptions,
-    /// The client, and the content of the file that it trusts.
+    /// The PEM content from which the current HTTP client was built, and that client.
     current: Mutex<(Bytes, HttpClient)>,
 }
 
@@ -85,7 +86,8 @@ impl ReloadingClient {
     fn client(&self) -> object_store::Result<HttpClient> {
         let pem = self.file.pem();
         let mut current = self.current.lock();
-        // Compared by address, because a file may have hundreds of certificates. `current` keeps its address from being reused.
+        // The contents are compared by pointer, because a file may have hundreds of certificates. `current` keeps the
+        // old content allocated, so new content cannot get the same address.
         if current.0.as_ptr() != pem.as_ptr() {
             *current = (pem.clone(), trusting(Some(&pem), &self.options)?);
         }

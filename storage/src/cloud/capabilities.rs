@@ -13,13 +13,13 @@ use object_store::path::Path;
 use object_store::signer::{Method, Url};
 use object_store::{Error, ObjectStore, ObjectStoreExt as _, WriteMultipart};
 
-use super::client::Client;
+use super::credentials_and_retries::Client;
 use crate::error::{Operation, StorageError};
-use crate::key;
-use crate::object::without_object;
+use crate::object::{ignore_missing, without_object};
+use crate::paths;
 
-/// Validity of a signed URL in these probes, which use it at once.
-const PROBE_URL_TTL: Duration = Duration::from_secs(60);
+/// Validity of the signed URL that tests whether the store supports signed URLs. The URL is used at once.
+const PROBE_URL_TTL: Duration = Duration::from_mins(1);
 const TEXT: &[u8] = b"roadstead tests the capabilities of this store\n";
 
 /// The result of a capability probe.
@@ -97,11 +97,12 @@ impl From<bool> for CapabilityAnswer {
 /// Tests the capabilities of a store.
 pub(crate) async fn detect(client: &Client, http: &reqwest::Client) -> Result<Capabilities, UnusableStore> {
     let mut nonce = [0; 8];
-    // If this fails, probes of two simultaneous starts may disturb each other, which affects only their results.
+    // If no random number is available, the nonce stays zero, and two gateways that start at the same time use the same
+    // folder. That can only affect the results of their capability tests.
     let _ = getrandom::fill(&mut nonce);
-    let probes = CapabilityProbes { client, http, folder: key::probes_folder(u64::from_be_bytes(nonce)) };
+    let probes = CapabilityProbes { client, http, folder: paths::probes_folder(u64::from_be_bytes(nonce)) };
     let capabilities = probes.all().await;
-    // The object is removed even if a probe failed. The error of the probe takes precedence.
+    // The test object is removed even if a test has failed. If the removal fails too, the test's error is reported.
     let removed = probes.remove().await;
     let capabilities = capabilities?;
     removed?;
@@ -176,12 +177,10 @@ impl CapabilityProbes<'_> {
         response.status().is_success() && response.bytes().await.is_ok_and(|bytes| bytes == TEXT)
     }
 
-    /// Removes the object, whatever the result of its upload was.
+    /// Deletes the test object, whether or not its upload succeeded.
     async fn remove(&self) -> Result<(), UnusableStore> {
-        match self.store().delete(&self.uploaded()).await {
-            Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(failed("removing an object", Operation::Delete)(error)),
-        }
+        let removed = self.store().delete(&self.uploaded()).await;
+        ignore_missing(removed).map_err(failed("removing an object", Operation::Delete))
     }
 }
 

@@ -1,15 +1,17 @@
-//! The HTTP client of a bucket. That of `object_store` cannot use the verifier of `roadstead_https`.
+//! Builds the HTTP client of a bucket. The default client of `object_store` cannot use the certificate verifier of
+//! `roadstead_https`.
 
 use object_store::{ClientConfigKey, ClientOptions};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use roadstead_https::{Certificates, HttpVersion, PemError, client_builder};
 
-/// A client that trusts the authorities in `pem` besides those of the system. Applies the two options that `super::client`
-/// sets, which `object_store` changes for the metadata service of an instance.
+/// A client builder that trusts the authorities in `pem` besides those of the system. Of `options`, it applies the
+/// connect timeout and whether plain HTTP is allowed. `object_store` changes these two for requests to the metadata
+/// service of a cloud instance.
 pub(super) fn builder(pem: Option<&[u8]>, options: &ClientOptions) -> Result<reqwest::ClientBuilder, PemError> {
     let authorities = pem.map(Certificates::from_pem).transpose()?;
     let option = |key| options.get_config_value(&key).unwrap_or_default();
-    // HTTP/2 would send all transfers through one connection.
+    // HTTP/1.1 is used because HTTP/2 would send all transfers through one connection.
     let builder = client_builder(&authorities, None, HttpVersion::Http1)
         .https_only(option(ClientConfigKey::AllowHttp) != "true")
         .dns_resolver(RandomFirstAddress)

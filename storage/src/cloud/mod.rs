@@ -1,13 +1,13 @@
 //! Buckets: S3, Google Cloud Storage, Azure Blob Storage.
 //!
-//! Time limits and the circuit breaker apply to HTTP requests, below the client and its retries, so that no operation can lack them.
-//! The settings of a bucket are in [`crate::config`].
+//! Time limits and the circuit breaker are applied to each HTTP request, beneath the `object_store` client and its
+//! retries, so that no operation can bypass them. The settings of a bucket are in [`crate::config`].
 
 mod aws_identity;
-mod breaker;
+pub(crate) mod breaker;
 pub mod ca_file;
 pub mod capabilities;
-pub(crate) mod client;
+pub(crate) mod credentials_and_retries;
 mod http;
 mod timeouts;
 

@@ -1,4 +1,4 @@
-//! Time limits of the HTTP requests to a bucket. Every operation of the store passes through here, below its retries.
+//! Time limits of the HTTP requests to a bucket. They apply to every operation, and to each retry separately.
 //!
 //! The limits apply to silence and never to a whole response, because bodies are read at a client's pace.
 
@@ -20,21 +20,23 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 use super::breaker::Breaker;
 use crate::error::with_causes;
 
-/// Longest silence before or within an object. A pull waits for it, and can get the content from the upstream instead.
+/// Longest time without data while an object is read, before or within the response. It is short because a pull is
+/// waiting, and can get the content from the upstream instead.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a write may take, without the time for sending its body.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Slowest upload, in bytes per second: 2 Mbit/s.
+/// The slowest upload speed that the time limit of a write allows for, in bytes per second: 2 Mbit/s.
 const WRITE_SPEED_MIN: u64 = 256 * 1024;
 /// How long listings, deletions and the completion of an upload may take. No pull waits for them.
 pub(super) const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(30);
-/// A completion gets one more second for this many bytes of its list of parts, some ten parts: a store may copy them.
+/// The request that completes a multipart upload lists all parts, and the store may copy them all before it responds.
+/// So its time limit grows by one second for this many bytes of the list, which is about ten parts.
 const PART_LIST_BYTES_PER_SECOND: u64 = 1024;
 
-/// Fewer bytes than this within the time limit count as silence: 3 KiB/s for reads.
+/// A response body times out unless this many bytes arrive within the time limit. For reads that is 3 KiB/s.
 const PROGRESS_MIN: usize = 16 * 1024;
 
-/// The longest silence before and within the response to a request.
+/// How long the store may send nothing, before or within its response to `request`.
 fn time_limit(request: &HttpRequest) -> Duration {
     let method = request.method();
     let length = request.body().content_length() as u64;
@@ -67,7 +69,7 @@ impl HttpConnector for Limited<Arc<dyn HttpConnector>> {
 impl HttpService for Limited<HttpClient> {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         if let Some(refusal) = self.breaker.as_ref().and_then(|breaker| breaker.refusal()) {
-            // The client does not retry errors of this kind.
+            // The error kind is `Unknown`, because `object_store` does not retry such errors.
             return Err(HttpError::new_boxed(HttpErrorKind::Unknown, refusal.into()));
         }
         let limit = time_limit(&request);
@@ -91,7 +93,8 @@ impl HttpService for Limited<HttpClient> {
     }
 }
 
-/// A store answers 501 to an operation that it lacks.
+/// Whether a status means that the store is overloaded or failing. 501 does not: it is the answer to an operation that
+/// the store lacks.
 fn is_outage(status: StatusCode) -> bool {
     status == StatusCode::TOO_MANY_REQUESTS || (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED)
 }
@@ -104,9 +107,9 @@ fn silence(limit: Duration) -> HttpError {
 struct LimitedBody {
     body: HttpResponseBody,
     limit: Duration,
-    /// Runs while the reader waits.
+    /// The timer of the time limit. It runs only while the reader waits for data.
     silence: Option<Pin<Box<Sleep>>>,
-    /// How many of these bytes have arrived, and how much longer the reader may wait for the others.
+    /// The bytes received since the time limit was last reset, and (`left`) how much of the limit remains.
     received: usize,
     left: Duration,
     breaker: Option<Arc<Breaker>>,
@@ -122,7 +125,8 @@ impl Body for LimitedBody {
                 self.left = silence.deadline().saturating_duration_since(Instant::now());
             }
             self.received += frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()).map_or(0, Bytes::len);
-            // Data that waited for a busy reader is no silence.
+            // The limit is also reset if it expired while data was ready: then the reader was busy, and the store was
+            // not slow.
             if self.received >= PROGRESS_MIN || self.left.is_zero() {
                 self.received = 0;
                 self.left = self.limit;

@@ -1,7 +1,9 @@
-//! What the disk tier has, and what leaves it first: 2Q (Johnson and Shasha, 1994), by bytes.
+//! The index of the disk tier (the local cache of a bucket), and its eviction policy: 2Q (Johnson and Shasha, 1994), by
+//! bytes.
 //!
-//! Objects that were used once take turns in a fifth of the space, and in what the others leave free. So one pass over a huge image
-//! evicts little. Uses are remembered beyond an eviction, so that a second one always makes room.
+//! Objects that were used only once share a fifth of the space, plus whatever the reused objects leave free. So one
+//! pass over a huge image evicts little. Uses are remembered after an eviction, so that an object counts as reused at
+//! its second use.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -9,10 +11,11 @@ use roadstead_proto::cache::entry::ObjectKey;
 
 use crate::memory_use::caches::ChunkKey;
 
-/// The part of the space in which reused objects are safe from those that were used once, in percent.
+/// The share of the disk cache, in percent, within which repeatedly used objects cannot be evicted by objects that were
+/// used only once.
 const REUSED_PERCENT: u64 = 80;
 const REMEMBERED_USES: usize = 50_000;
-/// Each file takes some 500 bytes of memory.
+/// Most files in the local disk cache. The index takes some 500 bytes of memory for each.
 const FILES_MAX: usize = 100_000;
 
 #[derive(Debug, Default)]
@@ -35,7 +38,7 @@ pub(super) struct Index {
     entries: HashMap<ObjectKey, Entry>,
     used_once: Queue,
     reused: Queue,
-    /// Whether an object was used more than once.
+    /// For each recently used object, cached or not: whether it was used more than once.
     uses: quick_cache::unsync::Cache<ObjectKey, bool>,
     last_position: u64,
 }
@@ -66,7 +69,8 @@ impl Index {
         self.uses.peek(object) == Some(&true) || self.entries.get(object).is_some_and(|entry| entry.is_reused)
     }
 
-    /// Adds a file of an earlier process. Its uses are unknown, and it must survive the first huge image.
+    /// Adds a file that an earlier process has cached. Its uses are unknown, so it counts as reused. Otherwise the
+    /// first huge image after a restart would evict it.
     pub(super) fn add_found(&mut self, object: ObjectKey, chunks: BTreeSet<u64>, bytes: u64) {
         self.uses.insert(object, true);
         self.add(object, chunks, bytes);
@@ -97,19 +101,22 @@ impl Index {
         self.take(object);
     }
 
-    /// Ends the reads of an object, whose file still takes its space. Returns whether it had chunks.
+    /// Marks all chunks of an object as absent, so that its file is no longer read. The file's space is still counted
+    /// until it is removed. Returns whether the object had chunks.
     pub(super) fn forget_chunks(&mut self, object: &ObjectKey) -> bool {
         self.entries.get_mut(object).is_some_and(|entry| !std::mem::take(&mut entry.chunks).is_empty())
     }
 
-    /// Whether an object may grow by `bytes`. None evicts all others.
+    /// Whether the cached file of an object may grow by `bytes`. One object may fill only the share of its class (used
+    /// once, or used repeatedly), so that it cannot evict all others.
     pub(super) fn admits(&self, object: &ObjectKey, bytes: u64, limit: u64) -> bool {
         let of_reused = limit / 100 * REUSED_PERCENT;
         let most = if self.is_reused(object) { of_reused } else { limit - of_reused.min(self.reused.bytes) };
         self.entries.get(object).map_or(0, |entry| entry.bytes) + bytes <= most
     }
 
-    /// The next object to evict, unless `bytes` more fit. It is not the one that grows.
+    /// The next object to evict so that `bytes` more fit within `limit`, or `None` if they already fit. The object
+    /// `growing` is never chosen.
     pub(super) fn victim(&self, growing: Option<&ObjectKey>, bytes: u64, limit: u64) -> Option<ObjectKey> {
         let is_full = self.bytes() + bytes > limit || self.entries.len() >= FILES_MAX;
         let has_too_many_reused = self.reused.bytes > limit / 100 * REUSED_PERCENT

@@ -1,7 +1,9 @@
-//! The file of one object: its bytes, with holes for missing chunks, and then a tag for each block.
+//! The format of a file in the local disk cache: the object's bytes, with holes for missing chunks, and then a tag (a
+//! checksum) for each block.
 //!
-//! A tag is a keyed hash of the block, the digest of the object and the position. So a torn write, a flipped bit and a swapped
-//! file all look the same. The bytes begin at offset 0, so that the file of a download only needs its tags appended.
+//! A tag is a keyed hash of the block, the digest of the object and the position. So one check detects a torn write, a
+//! flipped bit and a swapped file. The bytes begin at offset 0, so that the file of a download only needs its tags
+//! appended.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -15,7 +17,7 @@ use crate::checksums::BLOCK_BYTES;
 
 const TAG_BYTES: u64 = 16;
 
-/// The offset of the tag for byte `at` of an object of `size` bytes.
+/// The file offset of the tag (keyed hash) of the block that contains byte `at`, for an object of `size` bytes.
 fn tag_offset(size: u64, at: u64) -> u64 {
     size + at / BLOCK_BYTES * TAG_BYTES
 }
@@ -25,7 +27,7 @@ pub(super) fn length(size: u64) -> u64 {
     size + size.div_ceil(BLOCK_BYTES) * TAG_BYTES
 }
 
-/// Computes the tags of consecutive blocks.
+/// Computes the tags (keyed hashes) of consecutive blocks of an object, by which its cached file is verified.
 #[derive(Debug)]
 pub struct BlockTags {
     digest: Digest,
@@ -40,7 +42,7 @@ impl BlockTags {
         Self { digest, start, end: start, block: Box::new(blake3::Hasher::new_keyed(key)), tags: Vec::new() }
     }
 
-    /// Takes the next bytes.
+    /// Hashes the next bytes of the object.
     pub fn update(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let (head, tail) = bytes.split_at(bytes.len().min((BLOCK_BYTES - self.block.count()) as usize));
@@ -61,7 +63,7 @@ impl BlockTags {
         }
     }
 
-    /// Writes the tags into the file of an object of `size` bytes.
+    /// Writes the computed block checksums into the cached file, behind the `size` bytes of the object's content.
     pub(super) fn write(mut self, file: &File, size: u64) -> io::Result<()> {
         self.finish_block();
         file.write_all_at(&self.tags, tag_offset(size, self.start))
@@ -83,7 +85,8 @@ impl BlockTags {
     }
 }
 
-/// The chunks whose tags were written.
+/// The indexes of the 4 MiB chunks that a sparse cached file contains. A chunk is present if the stored checksum of its
+/// first block is not all zeros.
 pub(super) fn written_chunks(file: &File) -> io::Result<BTreeSet<u64>> {
     let length = file.metadata()?.len();
     let size = length.saturating_sub(length.div_ceil(BLOCK_BYTES + TAG_BYTES) * TAG_BYTES);
@@ -91,7 +94,9 @@ pub(super) fn written_chunks(file: &File) -> io::Result<BTreeSet<u64>> {
     for index in 0..size.div_ceil(CHUNK_BYTES) {
         let mut tag = [0; TAG_BYTES as usize];
         file.read_exact_at(&mut tag, tag_offset(size, index * CHUNK_BYTES))?;
-        chunks.extend((tag != [0; TAG_BYTES as usize]).then_some(index));
+        if tag != [0; TAG_BYTES as usize] {
+            chunks.insert(index);
+        }
     }
     Ok(chunks)
 }

@@ -1,4 +1,5 @@
-//! The files of the disk tier, and the space that they may take. Methods that return an I/O result block.
+//! The files of the local disk cache, and the space that they may take. Methods that return an `io::Result` do blocking
+//! I/O.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -21,15 +22,17 @@ use super::file::{self, BlockTags};
 use crate::checksums::{BLOCK_BYTES, ChecksumKey};
 use crate::config::DiskConfig;
 use crate::free_space::{FreeSpaceFloor, volume_of};
-use crate::key;
 use crate::memory_tier::verified_files::VerifiedFiles;
 use crate::memory_use::buffer_pool::Pool;
 use crate::memory_use::caches::{Chunk, ChunkKey};
 use crate::metrics::{DiskEvent, DiskMetrics};
+use crate::paths;
 
-/// What the tier takes of the space that other files leave, in percent. Running downloads need the rest.
+/// The share of the available disk space that the disk cache takes by default, in percent. Running downloads need the
+/// rest.
 const DEFAULT_PERCENT: u64 = 50;
-/// The same if a size is configured.
+/// The largest share of the available disk space that the disk cache takes even if a larger size is configured, in
+/// percent.
 const MOST_PERCENT: u64 = 80;
 
 #[derive(Debug)]
@@ -40,17 +43,18 @@ pub(super) struct Folder {
     floor: FreeSpaceFloor,
     key: ChecksumKey,
     index: Mutex<Index>,
-    /// In bytes, at the last change.
+    /// Most bytes that the disk cache may take, as computed at the last change of its files.
     limit: AtomicU64,
     pool: Arc<Pool>,
 }
 
-/// The space for `bytes` of content, in whole blocks of a file system.
+/// The disk space that a cached file with `bytes` of content takes, including its checksums, rounded up to 4 KiB.
 fn space(bytes: u64) -> u64 {
     file::length(bytes).next_multiple_of(4096)
 }
 
-/// Opens a file of the tier. Other users may be able to write to the folder, so a link of either kind is refused.
+/// Opens a file of the disk cache. Other users may be able to write to the folder, so symbolic links and hard links are
+/// refused.
 fn open(path: &Path, flags: OFlags) -> io::Result<File> {
     let file = File::from(rustix::fs::open(path, flags | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)?);
     if file.metadata()?.nlink() > 1 { Err(io::Error::other("it is a hard link")) } else { Ok(file) }
@@ -70,7 +74,7 @@ impl Folder {
         }
     }
 
-    /// Never locked while the disk is used.
+    /// Locks the index. The lock is never held during disk I/O.
     pub(super) fn index(&self) -> MutexGuard<'_, Index> {
         self.index.lock()
     }
@@ -84,7 +88,7 @@ impl Folder {
     }
 
     fn path(&self, object: &ObjectKey) -> PathBuf {
-        self.config.path.join(key::object_path(object).as_ref().replace('/', "-"))
+        self.config.path.join(paths::object_path(object).as_ref().replace('/', "-"))
     }
 
     /// A function that reads and verifies the blocks of `range`.
@@ -99,26 +103,29 @@ impl Folder {
         let pool = Arc::clone(&self.pool);
         let verified = Arc::clone(&self.verified);
         let offsets = range.step_by(BLOCK_BYTES as usize);
-        // Allocated on this thread: allocators keep memory for each thread.
+        // The buffers are allocated here and not on the blocking thread, because allocators keep freed memory for each
+        // thread.
         let mut blocks: Vec<_> = offsets.clone().map(|at| pool.take(BLOCK_BYTES.min(size - at) as usize)).collect();
         move || {
             let file = open(&path, OFlags::RDONLY)?;
             let entry = verified.entry(object, size, path, &file);
             tags.read(&file, size, &mut blocks)?;
             if let Some(entry) = entry {
-                offsets.for_each(|at| entry.add(at));
+                for at in offsets {
+                    entry.add(at);
+                }
             }
             Ok(blocks.into_iter().map(|block| pool.share(block)).collect())
         }
     }
 
-    /// Adds the files of earlier processes to the index, in the order in which they were written.
+    /// Adds the cached files that earlier runs have left on the disk to the index, oldest first.
     pub(super) fn list_files(&self) -> io::Result<()> {
         self.update_limit()?;
         let mut found = Vec::new();
         for entry in fs::read_dir(&self.config.path)?.flatten() {
             let name = entry.file_name().to_string_lossy().replacen('-', "/", 1);
-            if let Some((object, _)) = key::parse(&name.into())
+            if let Some((object, _)) = paths::parse(&name.into())
                 && let Ok(metadata) = entry.metadata()
                 && metadata.is_file()
             {
@@ -177,7 +184,8 @@ impl Folder {
             .or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
     }
 
-    /// Evicts `bytes`, if the tier has as many on the file system of `file`. Returns whether it has.
+    /// Evicts `bytes` of cached files to make room for `file`, and returns `true`. Evicts nothing and returns `false`
+    /// if the disk cache holds fewer bytes, or is on another file system than `file`.
     pub(super) fn make_room_for(&self, file: &File, bytes: u64) -> io::Result<bool> {
         let Some(limit) = self.index().bytes().checked_sub(bytes) else { return Ok(false) };
         if file.metadata()?.dev() != fs::metadata(&self.config.path)?.dev() {
@@ -188,7 +196,7 @@ impl Folder {
         Ok(true)
     }
 
-    /// Returns whether an object may grow by `bytes`.
+    /// Evicts other objects so that `object` can grow by `bytes`. Returns `false` if the object may not grow that much.
     fn make_room(&self, object: &ObjectKey, bytes: u64) -> io::Result<bool> {
         let limit = self.update_limit()?;
         let is_admitted = self.index().admits(object, bytes, limit);
@@ -196,7 +204,8 @@ impl Folder {
             self.evict(Some(object), bytes, limit)?;
         } else {
             self.metrics.count(DiskEvent::NotKept);
-            // Other files may have taken space.
+            // The new data is not cached, but the cache may still have to shrink, because other files on the disk may
+            // have grown.
             self.evict(None, 0, limit)?;
         }
         Ok(is_admitted)
@@ -210,7 +219,8 @@ impl Folder {
         }
     }
 
-    /// Also creates the folder, which may be deleted at any time.
+    /// Computes the size limit of the disk cache from the free disk space, and returns it. Also creates the folder if
+    /// it is missing: an operator may delete it at any time.
     fn update_limit(&self) -> io::Result<u64> {
         if !self.config.path.is_dir() {
             *self.index() = Index::new();

@@ -1,7 +1,8 @@
 //! Copies of a bucket's objects on the disk of this gateway.
 //!
-//! The tier is disposable: none of its errors reaches a reader, who gets the bytes from the bucket instead. So nothing is synced,
-//! and [a file](mod@file) proves its own content. One task writes the files, and no reader waits for it.
+//! The tier is disposable: none of its errors reaches a reader, who gets the bytes from the bucket instead. So nothing
+//! is synced, and [each file](mod@file) contains the hashes that verify it. One task writes the files, and no reader
+//! waits for it.
 
 mod eviction_order;
 mod file;
@@ -21,6 +22,7 @@ use opentelemetry::metrics::Meter;
 use parking_lot::Mutex;
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::limits;
 use roadstead_proto::limits::CHUNK_BYTES;
 use roadstead_proto::offload::offload;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -37,27 +39,28 @@ use crate::memory_use::caches::{Chunk, ChunkKey, into_blocks};
 use crate::memory_use::read_budget::ReadBudget;
 use crate::metrics::{DiskEvent, DiskMetrics};
 
-/// After this time, a read is also sent to the bucket, which takes about half as long for a chunk.
+/// If a disk read takes longer than this, the bytes are requested from the bucket too. A bucket delivers a chunk in
+/// about half this time.
 pub(crate) const SLOW_READ: Duration = Duration::from_millis(250);
-/// How long the disk is not read after the bucket was faster.
+/// How long reads bypass the disk after the bucket has answered faster than the disk.
 const PAUSE: Duration = Duration::from_secs(5);
-/// Concurrent reads. A disk that hangs keeps a thread and a chunk for each.
+/// Most concurrent disk reads. If the disk hangs, each of them blocks a thread and holds the memory of a chunk.
 const READS_MAX: usize = 8;
-/// Memory for chunks that wait to be written. Further ones are not kept.
+/// Memory for chunks that wait to be written to the disk. While it is used up, further chunks are not cached.
 const UNWRITTEN_BYTES_MAX: u64 = 64 * 1024 * 1024;
 const QUEUED_CHANGES_MAX: usize = 4096;
-/// How long a start waits for the list of the files. Later ones are used as they are found.
+/// How long a start waits for the existing files to be indexed. The indexing then continues in the background.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A change of the files. Blocks.
+/// A change of the cached files, queued for the task that writes them. It does blocking I/O.
 type Change = Box<dyn FnOnce(&Folder) -> io::Result<()> + Send>;
 
-/// See the module documentation.
+/// A cache of a bucket's objects on the local disk. After any error of the disk, the bucket is read instead.
 #[derive(Debug)]
 pub struct DiskTier {
     folder: Arc<Folder>,
     changes: mpsc::Sender<Change>,
-    /// Chunks that wait to be written are read from here.
+    /// The chunks that wait to be written. Until then, reads of them are served from this map.
     unwritten: Mutex<HashMap<ChunkKey, Arc<Chunk>>>,
     unwritten_memory: ReadBudget,
     reads: Arc<Semaphore>,
@@ -65,7 +68,8 @@ pub struct DiskTier {
 }
 
 impl DiskTier {
-    /// Opens the tier with the files of earlier processes. A folder that cannot be used is only logged.
+    /// Opens the disk cache, and indexes the files that earlier runs have left. If the folder cannot be used, that is
+    /// logged, and reads go to the bucket.
     pub async fn open(config: &DiskConfig, floor: FreeSpaceFloor, keys: &ChecksumKeys, meter: &Meter) -> Arc<Self> {
         let folder = Arc::new(Folder::new(config.clone(), floor, keys.current(), DiskMetrics::new(meter)));
         let (changes, queue) = mpsc::channel(QUEUED_CHANGES_MAX);
@@ -87,7 +91,7 @@ impl DiskTier {
         self.changes.try_send(Box::new(change)).is_ok()
     }
 
-    /// Waits until the changes so far are applied.
+    /// Waits until the writes and removals that are queued now have been applied to the disk.
     pub async fn settled(&self) {
         let (sender, applied) = oneshot::channel::<()>();
         self.queue(|_| {
@@ -97,7 +101,7 @@ impl DiskTier {
         let _ = applied.await;
     }
 
-    /// The bytes that the tier takes, and those that it may take.
+    /// The current size of the disk cache and its size limit, in bytes.
     pub fn usage(&self) -> (u64, u64) {
         self.folder.usage()
     }
@@ -106,12 +110,12 @@ impl DiskTier {
         Arc::clone(&self.folder.verified)
     }
 
-    /// Counts a chunk that is read from a verified file.
+    /// Counts a hit of the disk cache, for a read that has used one of its files directly and not through this type.
     pub(crate) fn count_hit(&self) {
         self.folder.metrics.count(DiskEvent::Hit);
     }
 
-    /// Counts a use of an object, also if the tier does not have it.
+    /// Records a use of an object for the eviction order, even if the object is not in the disk cache.
     pub fn note_use(&self, object: &ObjectKey) {
         self.folder.index().note_use(object);
     }
@@ -121,7 +125,7 @@ impl DiskTier {
         !self.is_paused() && self.folder.index().contains(chunk)
     }
 
-    /// Whether further reads of an object's chunk would go to the disk once it was loaded.
+    /// Whether the disk tier would store a chunk of this object now, and serve later reads of it.
     pub(crate) fn would_keep(&self, object: &ObjectKey) -> bool {
         let (_, limit) = self.usage();
         let keeps_up = self.unwritten_memory.used() + CHUNK_BYTES <= UNWRITTEN_BYTES_MAX;
@@ -132,7 +136,8 @@ impl DiskTier {
         Instant::now() < *self.paused_until.lock()
     }
 
-    /// Reads whole blocks of one chunk: from the disk, or by `from_bucket` if the disk lacks them, fails or is slower.
+    /// Reads a block-aligned `range` within one chunk of an object from the disk cache. Falls back to `from_bucket` if
+    /// the chunk is not cached, or if the disk fails or is too slow.
     pub(crate) async fn read_or(
         &self,
         object: ObjectKey,
@@ -180,7 +185,8 @@ impl DiskTier {
                 Some(blocks)
             }
             Err(error) => {
-                // Otherwise it was evicted meanwhile, or another reader has found the same.
+                // The damage is reported only if the object was still in the index. Otherwise it was evicted meanwhile,
+                // or another reader has reported it.
                 if self.remove(object) {
                     self.folder.metrics.count(DiskEvent::Damaged);
                     tracing::warn!(%object, %error, "a file of the disk tier cannot be used: the object is read from the bucket");
@@ -190,7 +196,8 @@ impl DiskTier {
         }
     }
 
-    /// Keeps a verified chunk of an object of `size` bytes, if the disk keeps up and has room.
+    /// Queues a verified chunk of an object of `size` bytes for writing. The chunk is dropped if too many are queued,
+    /// or if there is no room.
     pub(crate) fn keep_chunk(self: &Arc<Self>, key: ChunkKey, size: u64, chunk: &Arc<Chunk>) {
         let mut unwritten = self.unwritten.lock();
         if unwritten.contains_key(&key) || self.folder.index().contains(&key) {
@@ -213,7 +220,8 @@ impl DiskTier {
         }
     }
 
-    /// Keeps a verified download of at most one chunk.
+    /// Adds a downloaded and verified object from memory to the disk cache. Does nothing if it is larger than one chunk
+    /// (4 MiB).
     pub fn keep_bytes(self: &Arc<Self>, object: ObjectKey, pieces: Vec<Bytes>) {
         let chunk = Arc::new(Chunk::new(into_blocks(pieces)));
         let size = chunk.len() as u64;
@@ -222,18 +230,20 @@ impl DiskTier {
         }
     }
 
-    /// What a download has to pass its bytes through, so that its file can be kept.
+    /// Returns a hasher that a download must feed with all its bytes, so that `keep_file` can add the download's file
+    /// to the disk cache.
     pub fn tags_for(&self, digest: Digest) -> BlockTags {
         self.folder.tags(digest, 0)
     }
 
-    /// Keeps the unnamed file of a verified download, without copying it. It has to be on the file system of the tier.
+    /// Adds the unnamed temporary file of a verified download to the disk cache, without copying it. The file has to be
+    /// on the same file system as the cache.
     pub fn keep_file(&self, object: ObjectKey, file: Arc<File>, tags: BlockTags) {
         self.queue(move |folder| folder.link(object, &file, tags));
     }
 
-    /// Frees `bytes` for the file of a download, and returns whether it has. A download that would not fit even then evicts nothing.
-    /// Blocks.
+    /// Evicts `bytes` of cached files to make room for the `file` of a download. Returns `false`, and evicts nothing,
+    /// if the disk cache cannot free that much on the same file system. Does blocking I/O.
     pub fn make_room_for(&self, file: &File, bytes: u64) -> bool {
         bytes > 0 && self.folder.make_room_for(file, bytes).unwrap_or(false)
     }
@@ -249,13 +259,12 @@ impl DiskTier {
 }
 
 async fn apply_changes(folder: Arc<Folder>, mut queue: mpsc::Receiver<Change>) {
-    const LOGGED_EVERY: Duration = Duration::from_secs(600);
     let mut logged_at: Option<Instant> = None;
     while let Some(change) = queue.recv().await {
         let changed = Arc::clone(&folder);
         if let Ok(Err(error)) = offload(move || change(&changed)).await {
             folder.metrics.count(DiskEvent::WriteFailed);
-            if logged_at.is_none_or(|at| at.elapsed() >= LOGGED_EVERY) {
+            if logged_at.is_none_or(|at| at.elapsed() >= limits::WARNING_EVERY) {
                 logged_at = Some(Instant::now());
                 let path = folder.config.path.display();
                 tracing::warn!(%path, %error, "the disk tier cannot be written: more is read from the bucket");

@@ -17,8 +17,8 @@ use crate::error::{Damage, StorageError};
 use crate::memory_use::caches::{Chunk, ChunkKey, ChunkMemory, into_blocks};
 use crate::memory_use::read_budget::{ReadBudget, ReadBudgetShare};
 use crate::metrics::{Lookup, MemoryMetrics};
-use crate::parallel_ranges::RangeSource;
-use crate::parallel_ranges::read_ahead::RangeRead;
+use crate::read_ahead::RangeRead;
+use crate::read_ahead::RangeSource;
 
 /// The object that a reader reads.
 #[derive(Debug, Clone, Copy)]
@@ -60,8 +60,8 @@ impl Loader {
     /// Loads a whole chunk, once for all concurrent readers.
     ///
     /// Must be spawned: the first reader loads for all, so the load must not depend on being polled by that reader's
-    /// client. `begun` is set once it has the memory. If the reader has memory to hold the chunk, `held`, the load uses that,
-    /// and leaves the budget for loads to the readers that have none.
+    /// client. `begun` is set once the load has its memory. `held` is memory that the reader has reserved for the
+    /// chunk. If there is any, the load uses it instead of the shared budget `loads`.
     pub(super) async fn load_chunk(
         self: Arc<Self>,
         blob: LoadedObject,
@@ -82,7 +82,8 @@ impl Loader {
         Ok((chunk, held))
     }
 
-    /// The same for a chunk that is read ahead. The caller has the memory for it.
+    /// Loads a whole chunk before its reader needs it, once for all concurrent readers. The caller has reserved the
+    /// memory for it.
     pub(super) async fn load_ahead(
         &self,
         blob: LoadedObject,
@@ -110,7 +111,7 @@ impl Loader {
     ) -> Result<Bytes, StorageError> {
         self.metrics.record_lookup(Lookup::Block);
         let range = blob.block(at);
-        // A small object may have to be read whole to verify it.
+        // An object of at most one chunk may have to be read whole to verify it, so memory for all of it is reserved.
         let read = if blob.size <= CHUNK_BYTES { blob.size } else { range.end - range.start };
         let _share = self.loads.take(read).await;
         begun.store(true, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! The memory tier over the slow tier, and the memory limits of readers.
+//! The memory tier, which caches chunks of the slow tier (a directory or a bucket), and the memory limits of readers.
 //!
 //! # The path of a read
 //!
@@ -33,10 +33,10 @@
 //! memory. Otherwise five hundred such consumers would keep five hundred chunks, 2 GiB.
 
 mod admission;
+mod chunks_loaded_at_once;
 mod loader;
 mod range_reader;
 mod store;
 pub mod verified_files;
-mod window;
 
 pub use store::{Memory, TieredStore};

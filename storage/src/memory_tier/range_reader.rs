@@ -1,34 +1,31 @@
-//! One range read: chunk after chunk, with those that are not in memory loaded ahead, side by side.
+//! Reads one range of an object, chunk by chunk. Chunks that are not in memory are loaded ahead, several at once.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use roadstead_proto::limits::CHUNK_BYTES;
-use roadstead_proto::trace;
+use roadstead_proto::{limits, trace};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::admission::{ChunkState, ExpiringChunk, choose_holder};
+use super::chunks_loaded_at_once::Window;
 use super::loader::{LoadedObject, Loader};
 use super::verified_files::OpenFile;
-use super::window::Window;
 use crate::checksums::BLOCK_BYTES;
 use crate::error::{Damage, Operation, StorageError, TaskAborted};
 use crate::memory_use::caches::Chunk;
 use crate::memory_use::read_budget::ReadBudgetShare;
 use crate::metrics::Lookup;
-use crate::parallel_ranges::read_ahead::{ReadAhead, speed};
+use crate::read_ahead::{ReadAhead, speed};
 
-/// Size of the copies that are returned if the budget for blocks is used up. Small enough that a thousand stalled
-/// readers use little memory, and large enough that a block is not read and verified too often.
+/// When the memory budget for unsent 256 KiB blocks is used up, readers get copies of this size instead. It is small
+/// enough that a thousand stalled readers use little memory, and large enough that a block is not read and verified too
+/// often.
 pub(super) const PIECE_BYTES: usize = 32 * 1024;
-
-/// How long a chunk that was read ahead waits for its reader. A client that stalls must not keep the memory from others.
-const READ_AHEAD_KEPT_FOR: Duration = Duration::from_secs(2);
 
 /// A read of one range of an object.
 #[derive(Debug)]
@@ -41,13 +38,14 @@ pub(super) struct RangeReader {
     index: u64,
     chunk: ChunkState,
     ahead: ReadAhead<Result<Weak<ExpiringChunk>, StorageError>>,
-    /// Created by the first chunk that is not in memory.
+    /// How many chunks are loaded at once. `None` until the read meets a chunk that is not in memory.
     window: Option<Window>,
     /// The local file with the current chunk, while its blocks are read from there.
     file: Option<OpenFile>,
-    /// Index of the chunk that is read by blocks. Its access was already counted by the memory tier.
+    /// Index of the chunk that is read in small blocks, because there was no memory to hold it whole. The in-memory
+    /// cache has already counted this reader's access to it, and must not count it again.
     by_block: Option<u64>,
-    /// When the last load ended that was not a read-ahead.
+    /// When this reader last finished loading a chunk that had not been read ahead.
     loaded_at: Option<Instant>,
 }
 
@@ -61,7 +59,7 @@ impl RangeReader {
             end,
             index: 0,
             chunk: ChunkState::None,
-            ahead: ReadAhead::new(),
+            ahead: ReadAhead::default(),
             window: None,
             file: None,
             by_block: None,
@@ -99,7 +97,8 @@ impl RangeReader {
         Ok(Some(item))
     }
 
-    /// Cached chunks are keyed by object, regardless of the size that the caller passed. A different size is an error.
+    /// Checks that a cached chunk has the length that follows from the object size that the caller passed. The cache
+    /// key does not contain the size, so the chunk may have been loaded with another one.
     fn check_size(&self, index: u64, chunk: &Chunk) -> Result<(), StorageError> {
         let Range { start, end: expected } = self.blob.chunk(index);
         let actual = chunk.len() as u64;
@@ -121,8 +120,9 @@ impl RangeReader {
         }
     }
 
-    /// Reads the next bytes from a verified file, if the memory tier neither has their chunk nor space for it. A small object is
-    /// always offered to the memory tier, where it costs no system call.
+    /// Reads the next bytes directly from a local file that was verified earlier. This is done only if the in-memory
+    /// cache lacks the chunk and is full; otherwise the result is `None`. A small object always goes through that cache
+    /// instead, where a read costs no system call.
     async fn read_from_file(&mut self, index: u64) -> Option<Bytes> {
         let Loader { memory, files, disk, metrics, .. } = &*self.loader;
         let key = self.blob.chunk_key(index);
@@ -143,7 +143,9 @@ impl RangeReader {
         let block = files.read(&open, range.clone())?;
         if is_next_chunk {
             metrics.record_lookup(Lookup::File);
-            disk.iter().for_each(|disk| disk.count_hit());
+            if let Some(disk) = disk {
+                disk.count_hit();
+            }
         }
         self.index = index;
         self.chunk = ChunkState::None;
@@ -153,13 +155,14 @@ impl RangeReader {
         Some(item)
     }
 
-    /// Finds or loads the chunk. Returns `None` if it must be read by blocks.
+    /// Returns chunk `index` of the object from memory, or loads it. Returns `None` if there is no memory to hold a
+    /// whole chunk; the caller then reads one block at a time.
     async fn find_or_load(&mut self, index: u64) -> Result<Option<Arc<Chunk>>, StorageError> {
         self.index = index;
         self.chunk = ChunkState::None;
         let key = self.blob.chunk_key(index);
         if let Some((chunk, share)) = self.take_read_ahead(index).await? {
-            // This counts the access for admission.
+            // The result is not needed: the lookup counts as an access for the cache's admission policy.
             self.loader.memory.get(&key).await;
             self.chunk = choose_holder(&self.loader, self.blob, index, &chunk, None);
             if matches!(self.chunk, ChunkState::None) {
@@ -178,7 +181,8 @@ impl RangeReader {
             self.read_ahead(index);
             return Ok(Some(chunk));
         }
-        // The memory tier, the reader or the disk tier must be able to hold the chunk, or it would be read again for each block.
+        // A whole chunk is loaded only if the memory cache, the reader or the disk cache can hold it. Otherwise it
+        // would be loaded again for each of its blocks.
         let has_space = self.loader.memory.has_space();
         let held = if has_space { None } else { self.loader.reader_chunks.try_take(CHUNK_BYTES) };
         let is_for_disk = || {
@@ -191,7 +195,9 @@ impl RangeReader {
         }
         let began = Instant::now();
         let (chunk, held) = run(|begun| self.loader.clone().load_chunk(self.blob, index, held, begun)).await?;
-        // A window of one takes no samples. It opens again once the reader spends most of its time waiting.
+        // `window` is the number of chunks that are loaded at once. At 1, nothing is read ahead, so there are no
+        // measurements by which it could grow again. It is therefore reset once the reader spends most of its time
+        // waiting for loads.
         let keeps_up = self.loaded_at.replace(Instant::now()).is_some_and(|last| began - last < began.elapsed());
         self.window.take_if(|window| keeps_up && window.size() == 1);
         self.window.get_or_insert_with(|| Window::new(speed(chunk.len() as u64, began)));
@@ -203,19 +209,21 @@ impl RangeReader {
         Ok(Some(chunk))
     }
 
-    /// Leaves the current chunk in the budget for reading ahead, for a limited time. Its rest is then read by blocks.
+    /// Keeps the current chunk in memory for a limited time, charged to the read-ahead budget. After that, the rest of
+    /// the chunk is read block by block.
     fn borrow(&mut self, chunk: Arc<Chunk>, share: ReadBudgetShare) {
         let borrowed = Arc::new(Mutex::new(Some((chunk, share))));
         let expiring = Arc::downgrade(&borrowed);
         tokio::spawn(async move {
-            tokio::time::sleep(READ_AHEAD_KEPT_FOR).await;
+            tokio::time::sleep(limits::SLOW_READER_AFTER).await;
             drop(expiring.upgrade().and_then(|chunk| chunk.lock().take()));
         });
         self.chunk = ChunkState::Borrowed(borrowed);
         self.by_block = Some(self.index);
     }
 
-    /// Waits for a chunk that is read ahead. `None` if it is not, or has waited for too long.
+    /// Waits for chunk `index` if it is being read ahead. Returns `None` if it is not, or if it was dropped because the
+    /// reader came too late.
     async fn take_read_ahead(&mut self, index: u64) -> Result<Option<(Arc<Chunk>, ReadBudgetShare)>, StorageError> {
         if self.ahead.first() != Some(self.blob.chunk(index)) {
             return Ok(None);
@@ -228,7 +236,8 @@ impl RangeReader {
         Ok(taken)
     }
 
-    /// Starts to load the chunks after `index` that this read needs, as far as the window and the memory allow.
+    /// Starts to load the chunks after `index` in the background, up to the limits on concurrent loads and on
+    /// read-ahead memory.
     fn read_ahead(&mut self, index: u64) {
         let Some(window) = &self.window else { return };
         let blob = self.blob;
@@ -246,18 +255,18 @@ impl RangeReader {
                     read.end(CHUNK_BYTES, began);
                     let waiting = loaded.map(|chunk| Arc::new(Mutex::new(Some((chunk, share)))));
                     drop(reader.send(waiting.as_ref().map(Arc::downgrade).map_err(Clone::clone)));
-                    tokio::time::sleep(READ_AHEAD_KEPT_FOR).await;
+                    tokio::time::sleep(limits::SLOW_READER_AFTER).await;
                 })
             });
         }
     }
 
-    /// Returns the requested part of `block`: without a copy if the budget allows it, otherwise as a small copy that
-    /// does not keep the block in memory.
+    /// Returns the requested part of `block`. If the memory budget for unsent blocks allows it, that is a slice without
+    /// a copy. Otherwise it is a small copy that does not keep the whole block in memory.
     fn slice_block(&self, block: &Bytes, block_start: u64) -> Bytes {
         let from = (self.at - block_start) as usize;
         let to = block.len().min((self.end - block_start) as usize);
-        // Charged for the whole block, because the slice keeps all of it in memory.
+        // The whole block counts against the memory budget, because the returned slice keeps all of it in memory.
         match self.loader.unsent_blocks.try_take(block.len() as u64) {
             Some(share) => Bytes::from_owner(HeldBytes { bytes: block.slice(from..to), _share: share }),
             None => {
@@ -268,7 +277,8 @@ impl RangeReader {
     }
 }
 
-/// Bytes that were returned to a consumer, with their share of the budget.
+/// Bytes that were returned to a consumer. They count against the memory budget for unsent blocks until they are
+/// dropped.
 struct HeldBytes {
     bytes: Bytes,
     _share: ReadBudgetShare,
@@ -280,8 +290,9 @@ impl AsRef<[u8]> for HeldBytes {
     }
 }
 
-/// Runs a load in a separate task. If the reader is dropped, a load that has begun continues, because other readers may wait
-/// for the same bytes. One that still waits for memory ends: if others wait for it too, one of them takes its place.
+/// Runs a load in a separate task. If the reader is dropped, a load that has begun continues, because other readers may
+/// wait for the same bytes. A load that still waits for memory is aborted; another reader of the same chunk then starts
+/// its own.
 async fn run<T, F>(load: impl FnOnce(Arc<AtomicBool>) -> F) -> Result<T, StorageError>
 where
     T: Send + 'static,

@@ -1,4 +1,4 @@
-//! [`TieredStore`]: a memory tier over a slow tier.
+//! [`TieredStore`]: an in-memory cache in front of a directory or a bucket.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,10 +23,10 @@ use crate::memory_use::read_budget::ReadBudget;
 use crate::metrics::MemoryMetrics;
 use crate::temp_file::TempFile;
 
-/// Caches chunks of a slow tier in memory.
+/// Caches 4 MiB chunks of objects in memory, in front of a slower store (a directory or a bucket).
 ///
-/// Reads from memory do not use the slow tier, so they also work during its outage. A put does not fill the memory, so
-/// that content that is pulled only once does not evict popular content.
+/// Reads from memory do not use the slower store, so they also work during its outage. A put does not fill the memory,
+/// so that content that is pulled only once does not evict popular content.
 #[derive(Debug)]
 pub struct TieredStore {
     loader: Arc<Loader>,
@@ -43,7 +43,8 @@ pub struct Memory {
 }
 
 impl TieredStore {
-    /// Adds a memory tier to `slow`, with `disk` between them. `files` are those that `slow` has verified.
+    /// Puts an in-memory cache in front of the store `slow`, with the optional disk cache `disk` between them. `files`
+    /// tracks the local files whose blocks `slow` has verified.
     pub fn new(
         slow: Arc<dyn BlobStore>,
         files: Arc<VerifiedFiles>,
@@ -52,7 +53,8 @@ impl TieredStore {
         meter: &Meter,
     ) -> Self {
         let files = disk.as_ref().map_or(files, |disk| disk.verified_files());
-        // By default, eight loads that readers wait for, and sixteen chunks that are read ahead.
+        // The four memory budgets below get a sixth, a third, a quarter and a quarter of `reader_bytes`. By default,
+        // that allows eight chunk loads that readers wait for, and sixteen chunks that are read ahead.
         let [loads, read_ahead, reader_chunks, unsent_blocks] =
             [6, 3, 4, 4].map(|part| ReadBudget::new(memory.reader_bytes / part));
         let memory = ChunkMemory::new(memory.memory_bytes);
@@ -70,6 +72,10 @@ impl TieredStore {
                 metrics,
             }),
         }
+    }
+
+    pub fn disk_tier(&self) -> Option<&Arc<DiskTier>> {
+        self.loader.disk.as_ref()
     }
 
     /// Current memory use of reads in bytes: cached, loading, held by readers, and held by consumers.
@@ -95,7 +101,7 @@ impl BlobStore for TieredStore {
         if range.is_empty() {
             return self.loader.slow.get(key, size, range).await;
         }
-        // The further ranges of a pull are no further use.
+        // Only a read from offset 0 counts as a use of the object, so that a pull in several ranges counts once.
         if let Some(disk) = self.disk_tier().filter(|_| range.start == 0) {
             disk.note_use(key);
         }
@@ -109,10 +115,6 @@ impl BlobStore for TieredStore {
 
     async fn get_uncached(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream, StorageError> {
         self.loader.slow.get_uncached(key, size, range).await
-    }
-
-    fn disk_tier(&self) -> Option<&Arc<DiskTier>> {
-        self.loader.disk.as_ref()
     }
 
     fn reads_from_disk(&self, key: &ObjectKey, at: u64) -> bool {
@@ -133,7 +135,7 @@ impl BlobStore for TieredStore {
     }
 
     async fn delete(&self, key: &ObjectKey) -> Result<(), StorageError> {
-        // Queried first, because the number of chunks is unknown after the delete.
+        // The size is queried first: it gives the number of cached chunks to remove, and is unknown after the delete.
         let size = match self.loader.slow.stat(key).await {
             Ok(stat) => Some(stat.size),
             Err(StorageError::NotFound { .. }) => None,

@@ -29,16 +29,17 @@ use crate::checksums::BLOCK_BYTES;
 use crate::disk_tier::SLOW_READ;
 use crate::memory_use::buffer_pool::Pool;
 
-/// Each takes some 400 bytes of memory.
+/// Most files that are remembered as verified. Each takes some 400 bytes of memory.
 const FILES_MAX: usize = 10_000;
-/// Bounds what these checks miss, such as damaged pages that another program has loaded from the disk.
-const VERIFIED_FOR: Duration = Duration::from_secs(10 * 60);
-/// From statfs(2).
+/// How long a verified file is read without hashing it again. Limits the effect of damage that the file's metadata does
+/// not show, such as damaged pages that another program has loaded from the disk.
+const VERIFIED_FOR: Duration = Duration::from_mins(10);
+/// The file system type of tmpfs, from statfs(2).
 const TMPFS_MAGIC: u32 = 0x0102_1994;
-/// The clock of a file system is coarse: a second change within this time may get the same time of change.
+/// The clock of a file system is coarse: two changes of a file within this time may get the same ctime.
 const CLOCK_TICK: Duration = Duration::from_millis(50);
 
-/// Differs after each change of a file.
+/// The metadata of a file by which a change of the file is detected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Version {
     inode: (u64, u64),
@@ -59,7 +60,8 @@ impl Version {
         })
     }
 
-    /// Whether the next change will show. It may not on a file system that has only whole seconds.
+    /// Whether any later change of the file will give it another `Version`. That is not certain if other users can
+    /// write to the file, if it was changed just now, or if its file system has only whole seconds.
     fn is_reliable(&self) -> bool {
         self.owner == rustix::process::geteuid().as_raw()
             && !self.others_may_write
@@ -68,7 +70,7 @@ impl Version {
     }
 }
 
-/// One version of the file of an object.
+/// The verified blocks of an object's file, valid for one `Version` of the file.
 #[derive(Debug)]
 pub(crate) struct VerifiedFile {
     path: PathBuf,
@@ -89,10 +91,10 @@ impl VerifiedFile {
     }
 }
 
-/// See the module documentation.
+/// Remembers which blocks of local files were verified, so that they are not hashed again while the file is unchanged.
 #[derive(Debug)]
 pub struct VerifiedFiles {
-    /// By object and size.
+    /// Keyed by the object and its size in bytes.
     files: Cache<(ObjectKey, u64), Arc<VerifiedFile>>,
     pool: Arc<Pool>,
 }
@@ -108,7 +110,8 @@ impl VerifiedFiles {
         self.files.get(key).filter(|file| file.since.elapsed() < VERIFIED_FOR)
     }
 
-    /// Where to note the blocks of `file` that are read after this call and then verified. `None` if a change might not show.
+    /// Returns the record in which the caller marks the blocks of `file` that it verifies. It must be called before
+    /// these blocks are read. `None` if a later change of the file might go undetected.
     pub(crate) fn entry(&self, object: ObjectKey, size: u64, path: PathBuf, file: &File) -> Option<Arc<VerifiedFile>> {
         let version = Version::of(file).filter(Version::is_reliable)?;
         let known = self.get(&(object, size)).filter(|known| known.version == version);
@@ -125,7 +128,7 @@ impl VerifiedFiles {
         let key = (object, size);
         let verified = self.get(&key).filter(|file| file.has(at))?;
         let path = verified.path.clone();
-        // The file may have been replaced by a link or a pipe.
+        // `NOFOLLOW` and `NONBLOCK` guard against a file that was replaced by a symbolic link or a named pipe.
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let open = move || {
             rustix::fs::open(path, flags, Mode::empty()).and_then(|file| Ok((rustix::fs::fstatfs(&file)?, file)))
@@ -150,8 +153,12 @@ impl VerifiedFiles {
         let read =
             if *has_disk { read_cached(file, &mut block, range.start) } else { file.read_at(&mut block, range.start) };
         if read.ok() != Some(block.len()) || Version::of(file) != Some(verified.version) {
-            // Other readers have the entry too, and this read has made the kernel load the missing pages.
-            verified.blocks.iter().for_each(|block| block.store(false, Ordering::Relaxed));
+            // All blocks are marked as unverified, because other readers share `verified`. The failed read may have
+            // made the kernel load missing pages from the disk. Their reads would then succeed, with bytes that were
+            // never verified.
+            for is_verified in &verified.blocks {
+                is_verified.store(false, Ordering::Relaxed);
+            }
             self.files.remove(key);
             return None;
         }
@@ -167,7 +174,8 @@ pub(crate) struct OpenFile {
     verified: Arc<VerifiedFile>,
 }
 
-/// Reads from the page cache only. overlayfs refuses this. So does NFS, whose times of change may be out of date anyway.
+/// Reads from the page cache only, and fails if that would need the disk. overlayfs does not support this. Nor does
+/// NFS, whose ctimes may be out of date anyway.
 #[cfg(target_os = "linux")]
 fn read_cached(file: &File, block: &mut [u8], at: u64) -> io::Result<usize> {
     Ok(rustix::io::preadv2(file, &mut [io::IoSliceMut::new(block)], at, rustix::io::ReadWriteFlags::NOWAIT)?)

@@ -1,7 +1,8 @@
-//! Reusable buffers of one block.
+//! A pool of reusable buffers, each the size of one block (256 KiB).
 //!
-//! A load in a full memory tier frees as many blocks as it allocates. With the system's allocator each would be
-//! returned to the kernel and allocated again as zeroed pages, which costs more than reading and verifying the block.
+//! When the in-memory cache is full, each load frees as many blocks as it allocates. With the system's allocator each
+//! would be returned to the kernel and allocated again as zeroed pages, which costs more than reading and verifying the
+//! block.
 
 use std::sync::Arc;
 
@@ -10,7 +11,8 @@ use parking_lot::Mutex;
 
 use crate::checksums::BLOCK_BYTES;
 
-/// Most idle buffers: 16 MiB, or four chunks. A load allocates one chunk's worth of buffers while another is freed.
+/// Most idle buffers in the pool: 16 MiB, or four chunks. Few are needed, because a full cache frees one chunk's
+/// buffers for each chunk that it loads.
 const IDLE_MAX: usize = 64;
 
 #[derive(Debug, Default)]
@@ -45,7 +47,8 @@ impl Pool {
         idle.unwrap_or_else(|| Vec::with_capacity(len))
     }
 
-    /// Converts a buffer to shared bytes. Shorter buffers, of small objects and last blocks, are not reused.
+    /// Converts a buffer to `Bytes` that return it to the pool when they are dropped. A buffer that is smaller than a
+    /// block is not reused.
     pub(crate) fn share(self: &Arc<Self>, buffer: Vec<u8>) -> Bytes {
         if buffer.capacity() as u64 != BLOCK_BYTES {
             return buffer.into();

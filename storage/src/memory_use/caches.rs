@@ -5,7 +5,7 @@
 //! not evict popular content.
 //!
 //! moka applies insertions in batches. Without further measures, 64 chunks of 4 MiB could wait in its queue above the
-//! limit. So every load applies them.
+//! limit. So every load makes moka apply its pending insertions.
 
 use std::sync::Arc;
 
@@ -59,7 +59,8 @@ impl Chunk {
     }
 }
 
-/// Arranges consecutive bytes in blocks. The object tier returns whole blocks, which are used without a copy.
+/// Regroups consecutive bytes into blocks of `BLOCK_BYTES`. If the items already have that size, as those from the
+/// object store do, nothing is copied.
 pub(crate) fn into_blocks(items: Vec<Bytes>) -> Vec<Bytes> {
     let block = BLOCK_BYTES as usize;
     if items
@@ -84,12 +85,13 @@ impl ChunkMemory {
         Self { chunks, capacity }
     }
 
-    /// Returns the chunk if it is cached. Counts as an access for admission, even if it is not cached.
+    /// Returns the chunk if it is cached. Even a miss counts as an access in the statistics by which the cache decides
+    /// which chunks to keep.
     pub(crate) async fn get(&self, key: &ChunkKey) -> Option<Arc<Chunk>> {
         self.chunks.get(key).await
     }
 
-    /// Whether the chunk is cached. Does not count as an access.
+    /// Whether the chunk is cached. Unlike `get`, this does not make the chunk count as more popular.
     pub(crate) fn contains(&self, key: &ChunkKey) -> bool {
         self.chunks.contains_key(key)
     }
@@ -138,8 +140,9 @@ pub(crate) struct ChecksumMemory(Cache<ObjectKey, Arc<Checksums>>);
 
 impl ChecksumMemory {
     pub(crate) fn new(capacity: u64) -> Self {
-        // Checksums that are not kept are loaded again for every chunk. So those of a huge object always fit, and are admitted
-        // although they displace many others.
+        // If an object's checksums are not cached, they are loaded again for every chunk that is read. So every entry
+        // must get into the cache: its weight is capped, so that even a huge one fits, and the policy is LRU, which
+        // rejects nothing.
         let most = u32::try_from(capacity / 4).unwrap_or(u32::MAX);
         let cache = Cache::builder().max_capacity(capacity).eviction_policy(EvictionPolicy::lru());
         Self(cache.weigher(move |_, sums: &Arc<Checksums>| weight(sums.weight()).min(most)).build())

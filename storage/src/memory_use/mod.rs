@@ -1,4 +1,4 @@
-//! The bounded memory that the tiers share.
+//! The caches, buffer pools and budgets that bound the memory use of blob storage.
 
 pub(crate) mod buffer_pool;
 pub(crate) mod caches;

@@ -3,7 +3,6 @@
 //! Listings and garbage collection of objects do not include them, and their own listings include no objects. Segments
 //! are small, so that each is written and read in one request.
 
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,30 +12,30 @@ use roadstead_proto::day::Day;
 
 use super::tier::ObjectTier;
 use crate::error::{Operation, StorageError};
-use crate::key::{self, SegmentName};
-use crate::object::error::without_object;
+use crate::object::error::{ignore_missing, without_object};
 use crate::object::format_marker::check_present;
 use crate::object::handle::Inner;
+use crate::paths::{self, SegmentName};
 
-/// A stored segment.
+/// One file of the audit log in the object store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Segment {
     pub name: SegmentName,
-    /// Its size in bytes.
+    /// The size of the audit log file in bytes.
     pub size: u64,
 }
 
-/// Why a segment was not read.
+/// Why a file of the audit log could not be read.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum SegmentError {
-    /// The store responded that the segment does not exist.
+    /// The store responded that the audit log file does not exist.
     #[error("the segment {0} does not exist")]
     Missing(SegmentName),
-    /// The segment is larger than the caller's limit.
+    /// The audit log file is larger than the caller's limit.
     #[error("the segment {name} has {size} bytes, more than the limit of {limit}")]
     Large {
         name: SegmentName,
-        /// Its size in bytes.
+        /// The size of the audit log file in bytes.
         size: u64,
         /// The limit in bytes.
         limit: u64,
@@ -46,15 +45,9 @@ pub enum SegmentError {
     Store(#[from] StorageError),
 }
 
-/// Access to the segments of a store. Cheap to clone.
-#[derive(Clone)]
+/// Access to the files ("segments") of the audit log in an object store. Cheap to clone.
+#[derive(Debug, Clone)]
 pub struct Segments(Arc<Inner>);
-
-impl fmt::Debug for Segments {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Segments({})", self.0.store)
-    }
-}
 
 impl ObjectTier {
     /// Access to the audit log segments in the same store.
@@ -64,17 +57,17 @@ impl ObjectTier {
 }
 
 impl Segments {
-    /// Writes a segment. Replaces an existing one of the same name: that happens only when a put is repeated because
-    /// its response was lost, and then the content is the same.
+    /// Writes a file of the audit log, replacing any file of the same name. A name is only reused when a write is
+    /// repeated because its response was lost, and then the content is the same.
     pub async fn put(&self, name: &SegmentName, bytes: Bytes) -> Result<(), StorageError> {
         self.0.admit(bytes.len() as u64)?;
-        let result = self.0.store.put(&key::segment_path(name), bytes.into()).await;
+        let result = self.0.store.put(&paths::segment_path(name), bytes.into()).await;
         result.map(drop).map_err(|error| without_object(Operation::Put, error))
     }
 
-    /// Reads a segment. Fails if it is larger than `limit` bytes.
+    /// Reads a file of the audit log. Fails if it is larger than `limit` bytes.
     pub async fn get(&self, name: &SegmentName, limit: u64) -> Result<Bytes, SegmentError> {
-        let response = match self.0.store.get(&key::segment_path(name)).await {
+        let response = match self.0.store.get(&paths::segment_path(name)).await {
             Ok(response) => response,
             Err(object_store::Error::NotFound { .. }) => {
                 check_present(&self.0.store, Operation::Get).await?;
@@ -88,11 +81,11 @@ impl Segments {
         response.bytes().await.map_err(|error| without_object(Operation::Get, error).into())
     }
 
-    /// The segments of a day, sorted by name.
+    /// Lists the audit log files of a day, sorted by name.
     pub async fn of_day(&self, day: Day) -> Result<Vec<Segment>, StorageError> {
-        let listed = self.0.store.list(Some(&key::segments_folder(day)));
+        let listed = self.0.store.list(Some(&paths::segments_folder(day)));
         let segments = listed.try_filter_map(async |meta| {
-            Ok(key::parse_segment(&meta.location).map(|name| Segment { name, size: meta.size }))
+            Ok(paths::parse_segment(&meta.location).map(|name| Segment { name, size: meta.size }))
         });
         let segments: Result<Vec<Segment>, _> = segments.try_collect().await;
         let mut segments = segments.map_err(|error| without_object(Operation::List, error))?;
@@ -103,20 +96,18 @@ impl Segments {
         Ok(segments)
     }
 
-    /// The days that have segments.
+    /// Lists the days for which the store has audit log files, oldest first.
     pub async fn days(&self) -> Result<Vec<Day>, StorageError> {
-        let listed = self.0.store.list_with_delimiter(Some(&key::SEGMENTS.into())).await;
+        let listed = self.0.store.list_with_delimiter(Some(&paths::SEGMENTS.into())).await;
         let listed = listed.map_err(|error| without_object(Operation::List, error))?;
-        let mut days: Vec<Day> = listed.common_prefixes.iter().filter_map(key::parse_segments_folder).collect();
+        let mut days: Vec<Day> = listed.common_prefixes.iter().filter_map(paths::parse_segments_folder).collect();
         days.sort_unstable();
         Ok(days)
     }
 
-    /// Removes a segment. Returns `Ok` if it does not exist.
+    /// Removes a file of the audit log. Returns `Ok` if it does not exist.
     pub async fn delete(&self, name: &SegmentName) -> Result<(), StorageError> {
-        match self.0.store.delete(&key::segment_path(name)).await {
-            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(without_object(Operation::Delete, error)),
-        }
+        let removed = self.0.store.delete(&paths::segment_path(name)).await;
+        ignore_missing(removed).map_err(|error| without_object(Operation::Delete, error))
     }
 }

@@ -1,9 +1,8 @@
-//! The objects that tie a store to its cluster: the note of its owner, and the backups of the metadata.
+//! The objects that tie a store to its cluster: a note that names the owning cluster, and the backups of the metadata.
 //!
-//! A backup is a series of small objects, and not one upload in parts. So it needs no request beyond put, get, list and delete, and
-//! what a killed gateway has left is in the listing.
+//! A backup is a series of small objects, and not one multipart upload. So it needs no request beyond put, get, list
+//! and delete, and the parts that a killed gateway has left appear in listings.
 
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,27 +11,29 @@ use object_store::{ObjectStore as _, ObjectStoreExt as _};
 
 use super::tier::ObjectTier;
 use crate::error::{Operation, StorageError};
-use crate::key::{self, BackupName, BackupPart};
-use crate::object::error::without_object;
+use crate::object::error::{ignore_missing, without_object};
 use crate::object::handle::Inner;
+use crate::paths::{self, BackupName, BackupPart};
 
-/// Most bytes of the note of the owner that are read.
+/// Size limit in bytes of the object that names the owning cluster. A larger one is not read.
 const OWNER_MAX: u64 = 256;
 
-/// Access to the owner and the backups of a store. Cheap to clone.
-#[derive(Clone)]
+/// Access to the metadata backups in a store, and to the object that names the cluster that owns the store. Cheap to
+/// clone.
+#[derive(Debug, Clone)]
 pub struct ClusterObjects(Arc<Inner>);
 
 /// The stored parts of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backup {
     pub name: BackupName,
-    /// In order.
+    /// The objects that the backup is split into, sorted by their number.
     pub parts: Vec<BackupPart>,
 }
 
 impl Backup {
-    /// Whether it has all its parts. If not, it is being written or deleted, or its gateway was stopped.
+    /// Whether the backup has all its parts. If not, it is being written or deleted, or its gateway stopped while
+    /// writing it.
     pub fn is_complete(&self) -> bool {
         (1..)
             .zip(&self.parts)
@@ -40,14 +41,8 @@ impl Backup {
     }
 }
 
-impl fmt::Debug for ClusterObjects {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ClusterObjects({})", self.0.store)
-    }
-}
-
 impl ObjectTier {
-    /// Access to the owner and the backups in the same store.
+    /// Access to the metadata backups in this store, and to the object that names the cluster that owns it.
     pub fn cluster_objects(&self) -> ClusterObjects {
         ClusterObjects(Arc::clone(&self.inner))
     }
@@ -57,7 +52,7 @@ impl ClusterObjects {
     /// The cluster and region that the store belongs to; `None` for a new store.
     pub async fn owner(&self) -> Result<Option<String>, StorageError> {
         let failed = |error| without_object(Operation::Probe, error);
-        match self.0.store.get(&key::OWNER.into()).await {
+        match self.0.store.get(&paths::OWNER.into()).await {
             Ok(note) if note.meta.size <= OWNER_MAX => {
                 Ok(Some(String::from_utf8_lossy(&note.bytes().await.map_err(failed)?).trim().to_owned()))
             }
@@ -68,14 +63,14 @@ impl ClusterObjects {
     }
 
     pub async fn set_owner(&self, owner: &str) -> Result<(), StorageError> {
-        let written = self.0.store.put(&key::OWNER.into(), format!("{owner}\n").into()).await;
+        let written = self.0.store.put(&paths::OWNER.into(), format!("{owner}\n").into()).await;
         written.map(drop).map_err(|error| without_object(Operation::Probe, error))
     }
 
     /// All backups, the newest first, also the incomplete ones.
     pub async fn backups(&self) -> Result<Vec<Backup>, StorageError> {
-        let listed = self.0.store.list(Some(&key::BACKUPS.into()));
-        let parts = listed.try_filter_map(async |meta| Ok(key::parse_backup_part(&meta.location))).try_collect();
+        let listed = self.0.store.list(Some(&paths::BACKUPS.into()));
+        let parts = listed.try_filter_map(async |meta| Ok(paths::parse_backup_part(&meta.location))).try_collect();
         let mut parts: Vec<BackupPart> = parts.await.map_err(|error| without_object(Operation::List, error))?;
         parts.sort_unstable();
         let backups = parts.chunk_by(|one, next| one.backup == next.backup).rev();
@@ -88,7 +83,7 @@ impl ClusterObjects {
         written.map(drop).map_err(|error| without_object(Operation::Put, error))
     }
 
-    /// `None` if the object has more than `max_bytes`.
+    /// Reads one part of a backup. Returns `None` if it has more than `max_bytes`.
     pub async fn get_part(&self, part: BackupPart, max_bytes: u64) -> Result<Option<Bytes>, StorageError> {
         let failed = |error| without_object(Operation::Get, error);
         let object = self.0.store.get(&part.to_string().into()).await.map_err(failed)?;
@@ -98,10 +93,8 @@ impl ClusterObjects {
     /// Removes a backup. Returns `Ok` if it does not exist.
     pub async fn delete(&self, backup: &Backup) -> Result<(), StorageError> {
         for part in &backup.parts {
-            match self.0.store.delete(&part.to_string().into()).await {
-                Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
-                Err(error) => return Err(without_object(Operation::Delete, error)),
-            }
+            let removed = self.0.store.delete(&part.to_string().into()).await;
+            ignore_missing(removed).map_err(|error| without_object(Operation::Delete, error))?;
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use roadstead_proto::cache::entry::ObjectKey;
 
 use super::plain_error::plain_cause;
-use crate::error::{Operation, Rejection, StorageError};
+use crate::error::{Operation, Rejection, StorageError, error_chain};
 
 /// Converts an error of the store. Explicit refusals are `Rejected`; everything else is `Unavailable`.
 pub(super) fn translate(operation: Operation, key: &ObjectKey, error: object_store::Error) -> StorageError {
@@ -16,7 +16,7 @@ pub(super) fn translate(operation: Operation, key: &ObjectKey, error: object_sto
     }
 }
 
-/// Converts an I/O error of a file in the same way.
+/// Converts an I/O error of a local file. Lack of permission or space is `Rejected`; everything else is `Unavailable`.
 pub(super) fn from_file_error(operation: Operation, error: std::io::Error) -> StorageError {
     without_object(operation, object_store::Error::Generic { store: "local", source: Box::new(error) })
 }
@@ -52,14 +52,15 @@ pub(crate) fn without_object(operation: Operation, error: object_store::Error) -
 }
 
 fn io_kind(error: &object_store::Error) -> Option<ErrorKind> {
-    let mut source: Option<&(dyn std::error::Error + 'static)> = Some(error);
-    while let Some(error) = source {
-        if let Some(io) = error.downcast_ref::<std::io::Error>() {
-            return Some(io.kind());
-        }
-        source = error.source();
+    error_chain(error).find_map(|error| error.downcast_ref::<std::io::Error>()).map(std::io::Error::kind)
+}
+
+/// Treats "not found" as success, for the removal of something that may already be gone.
+pub(crate) fn ignore_missing(result: object_store::Result<()>) -> object_store::Result<()> {
+    match result {
+        Err(object_store::Error::NotFound { .. }) => Ok(()),
+        result => result,
     }
-    None
 }
 
 #[cfg(test)]

@@ -8,16 +8,17 @@ use roadstead_proto::format_version::{FORMAT_VERSION, OtherFormat};
 use super::error::without_object;
 use super::local::LocalError;
 use crate::error::{Operation, StorageError};
-use crate::key;
+use crate::paths;
 
-/// The marker is this text and the format version, in one line.
+/// The beginning of the marker object, which identifies a Roadstead store. The format version follows on the same line.
 const MARKER_PREFIX: &str = "roadstead-store ";
 
 pub(super) fn marker_text() -> String {
     format!("{MARKER_PREFIX}{FORMAT_VERSION}\n")
 }
 
-/// A release must not write into a store that it cannot read.
+/// Checks that the marker object has this release's format version. A release must not write into a store that it
+/// cannot read.
 pub(super) fn check_marker_text(text: &[u8]) -> Result<(), BackendError> {
     let version = str::from_utf8(text).ok().and_then(|text| text.strip_prefix(MARKER_PREFIX)?.trim_end().parse().ok());
     Ok(OtherFormat::check(version.ok_or(BackendError::NotAStore)?)?)
@@ -36,23 +37,24 @@ pub enum BackendError {
     Format(#[from] OtherFormat),
     #[error(
         "the store has a file `{}` that Roadstead did not write: choose another bucket, prefix or directory",
-        key::MARKER
+        paths::MARKER
     )]
     NotAStore,
 }
 
-/// Checks the marker. Writes it if the store has none.
+/// Checks the marker object, which identifies a Roadstead store and its format version. Writes it if the store has
+/// none.
 pub(super) async fn check_marker(store: &Arc<dyn ObjectStore>) -> Result<(), BackendError> {
     let failed = |error| without_object(Operation::Probe, error);
-    let marker = match store.get(&key::MARKER.into()).await {
+    let marker = match store.get(&paths::MARKER.into()).await {
         Ok(marker) => marker,
         Err(object_store::Error::NotFound { .. }) => {
-            store.put(&key::MARKER.into(), marker_text().into()).await.map_err(failed)?;
+            store.put(&paths::MARKER.into(), marker_text().into()).await.map_err(failed)?;
             return Ok(());
         }
         Err(error) => return Err(failed(error).into()),
     };
-    // Limits how much is read if the object is not a marker.
+    // A real marker is one short line. A larger object is not read, and fails the check as an empty text.
     let mut text = Vec::new();
     if marker.meta.size <= 256 {
         text = marker.bytes().await.map_err(failed)?.to_vec();
@@ -61,18 +63,18 @@ pub(super) async fn check_marker(store: &Arc<dyn ObjectStore>) -> Result<(), Bac
 }
 
 pub(super) async fn check_present(store: &Arc<dyn ObjectStore>, operation: Operation) -> Result<(), StorageError> {
-    match store.head(&key::MARKER.into()).await {
+    match store.head(&paths::MARKER.into()).await {
         Ok(_) => Ok(()),
         Err(object_store::Error::NotFound { .. }) => Err(StorageError::unavailable(operation, MarkerMissing)),
         Err(error) => Err(without_object(operation, error)),
     }
 }
 
-/// The store responds, but is not the one that was opened.
+/// The store responds, but its marker object is gone. So it was emptied or unmounted since it was opened.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the store has no `{marker}` any more: its bucket or directory was emptied, removed or unmounted; restore \
      it, or restart to continue with an empty store",
-    marker = key::MARKER
+    marker = paths::MARKER
 )]
 struct MarkerMissing;

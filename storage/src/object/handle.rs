@@ -13,31 +13,32 @@ use tokio::sync::Semaphore;
 use super::format_marker::check_present;
 use super::local::LocalDirectory;
 use super::one_writer_per_key::Writers;
-use super::options::Options;
+use super::upload_concurrency::Options;
 use crate::checksums::ChecksumKeys;
 use crate::error::{Operation, StorageError};
-use crate::key;
 use crate::memory_tier::verified_files::VerifiedFiles;
 use crate::memory_use::buffer_pool::Pool;
 use crate::memory_use::caches::ChecksumMemory;
-use crate::object::error::{from_file_error, translate};
+use crate::object::error::{from_file_error, ignore_missing, translate};
+use crate::paths;
 
 pub(super) struct Inner {
     pub(super) store: Arc<dyn ObjectStore>,
-    /// Uploads with ids that survive the process. `None` if the store removes abandoned parts itself.
+    /// Starts multipart uploads by id, so that another process can abort them. `None` if the store removes abandoned
+    /// parts itself.
     pub(super) uploads: Option<Arc<dyn MultipartStore>>,
     /// Signs URLs for clients.
     pub(super) signer: Option<Arc<dyn Signer>>,
     pub(super) rejects_signed_urls: AtomicBool,
     pub(super) local: Option<Arc<LocalDirectory>>,
-    /// Another region writes to the store.
+    /// Whether this process only reads the store, for example because it belongs to another region.
     pub(super) is_read_only: bool,
     pub(super) options: Options,
     pub(super) checksum_keys: ChecksumKeys,
     pub(super) checksums: ChecksumMemory,
     pub(super) verified_files: Arc<VerifiedFiles>,
     pub(super) pool: Arc<Pool>,
-    /// One permit per smallest part.
+    /// Limits the memory of all uploads. One permit stands for `options.part_bytes`, the size of the smallest part.
     pub(super) upload_budget: Arc<Semaphore>,
     pub(super) writers: Arc<Writers>,
 }
@@ -68,8 +69,8 @@ impl Inner {
         }
     }
 
-    /// Converts the error of a request for `key`. "Not found" counts only if the store's marker still exists: an
-    /// unmounted disk or an emptied bucket has no objects either.
+    /// Converts the error of a request for `key`. "Not found" is believed only if the marker object, which every
+    /// Roadstead store has, still exists. Otherwise the disk was unmounted or the bucket emptied, which is an outage.
     pub(super) async fn convert_error(
         &self,
         operation: Operation,
@@ -92,7 +93,7 @@ impl Inner {
 
     /// Deletes the object first and its checksums last, so that a visible object always has its checksums.
     pub(super) async fn remove(&self, key: &ObjectKey) -> Result<(), StorageError> {
-        match self.store.delete(&key::object_path(key)).await {
+        match self.store.delete(&paths::object_path(key)).await {
             Ok(()) => {}
             Err(error @ object_store::Error::NotFound { .. }) => {
                 match self.convert_error(Operation::Delete, key, error).await {
@@ -103,10 +104,8 @@ impl Inner {
             Err(error) => return Err(translate(Operation::Delete, key, error)),
         }
         self.checksums.remove(key).await;
-        match self.store.delete(&key::checksums_path(key)).await {
-            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(translate(Operation::Delete, key, error)),
-        }
+        let removed = self.store.delete(&paths::checksums_path(key)).await;
+        ignore_missing(removed).map_err(|error| translate(Operation::Delete, key, error))
     }
 }
 

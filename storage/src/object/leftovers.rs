@@ -1,4 +1,4 @@
-//! Removes what killed processes have left in a store, and no listing of objects contains.
+//! Removes the files that killed processes have left in a store, and that do not appear in listings of objects.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -11,9 +11,10 @@ use roadstead_proto::time::Timestamp;
 
 use super::handle::Inner;
 use super::list::modified;
-use crate::key;
+use crate::paths;
 
-/// Removes the leftovers that were last written before this time. A failure is logged, and the next call tries again.
+/// Removes the temporary files and test objects that killed processes have left, if they were last written before
+/// `before`. A failure is logged, and the next call tries again.
 pub(super) async fn remove(inner: &Inner, before: Timestamp) {
     let removed = match &inner.local {
         Some(local) => {
@@ -28,25 +29,26 @@ pub(super) async fn remove(inner: &Inner, before: Timestamp) {
     }
 }
 
-/// Removes the objects of capability probes whose process was killed during its start.
+/// Removes the test objects that gateways left in the bucket, if they were killed while testing its capabilities at
+/// start-up.
 async fn remove_probes(inner: &Inner, before: Timestamp) -> object_store::Result<()> {
-    let probes: Vec<_> = inner.store.list(Some(&key::PROBES.into())).try_collect().await?;
+    let probes: Vec<_> = inner.store.list(Some(&paths::PROBES.into())).try_collect().await?;
     for probe in probes.iter().filter(|probe| modified(probe) < before) {
         inner.store.delete(&probe.location).await?;
     }
     Ok(())
 }
 
-/// Removes uncommitted files, and the folders of audit records and backups that were deleted. A start does not remove them from a
-/// directory that other gateways use. Blocks.
+/// Removes old uncommitted files, and the empty folders of deleted audit records and backups. The clean-up at start is
+/// not enough, because it is skipped while other gateways use the directory. Blocks.
 fn remove_from_directory(root: &Path, before: SystemTime) -> io::Result<()> {
     let is_old = |path: &Path| fs::metadata(path).and_then(|file| file.modified()).is_ok_and(|at| at < before);
-    let dated = paths_in(&root.join(key::SEGMENTS))?.chain(paths_in(&root.join(key::BACKUPS))?);
+    let dated = paths_in(&root.join(paths::SEGMENTS))?.chain(paths_in(&root.join(paths::BACKUPS))?);
     let days: Vec<PathBuf> = dated.filter(|path| path.is_dir()).collect();
-    let objects = key::ALGORITHMS.map(|algorithm| root.join(key::folder(algorithm)));
+    let objects = paths::ALGORITHMS.map(|algorithm| root.join(paths::folder(algorithm)));
     for folder in objects.iter().chain(&days) {
         for path in paths_in(folder)? {
-            if path.to_str().and_then(key::target_of_temp_file).is_some() && is_old(&path) {
+            if path.to_str().and_then(paths::target_of_temp_file).is_some() && is_old(&path) {
                 ignore(io::ErrorKind::NotFound, fs::remove_file(path))?;
             }
         }

@@ -12,10 +12,10 @@ use roadstead_proto::time::Timestamp;
 use super::local::LocalDirectory;
 use crate::blob::{ListedObject, ListingScope};
 use crate::error::{Operation, StorageError};
-use crate::key;
 use crate::object::error::without_object;
 use crate::object::format_marker::check_present;
 use crate::object::handle::Inner;
+use crate::paths;
 
 type ObjectListing = BoxStream<'static, Result<ListedObject, StorageError>>;
 
@@ -23,15 +23,14 @@ pub(super) fn list(inner: Arc<Inner>, scope: ListingScope) -> ObjectListing {
     let objects = match (scope, &inner.local) {
         (ListingScope::Digest(digest), Some(local)) => of_digest_locally(Arc::clone(&inner), Arc::clone(local), digest),
         (ListingScope::Digest(digest), None) => of_digest(&inner, digest),
-        (ListingScope::Algorithm(algorithm), _) => parse_all(inner.store.list(Some(&key::folder(algorithm).into()))),
         // Lists only the folders of objects, because the audit log in the same store may have many more names.
         (ListingScope::All, _) => {
-            let folders = key::ALGORITHMS.map(|algorithm| inner.store.list(Some(&key::folder(algorithm).into())));
+            let folders = paths::ALGORITHMS.map(|algorithm| inner.store.list(Some(&paths::folder(algorithm).into())));
             parse_all(futures::stream::iter(folders).flatten().boxed())
         }
     };
-    // An empty result counts only if the store itself is still available, so that is checked at the end. `inner` is
-    // kept for that check until the first object was found.
+    // An emptied or unmounted store also lists nothing. So if no object is found, the store's marker object is checked
+    // at the end. `inner` is kept for that check until the first object is found.
     let state = (objects, Some(inner));
     futures::stream::try_unfold(state, |(mut objects, inner)| async move {
         match (objects.try_next().await?, inner) {
@@ -49,7 +48,7 @@ fn parse_all(metas: BoxStream<'static, object_store::Result<ObjectMeta>>) -> Obj
 }
 
 fn parse(meta: &ObjectMeta) -> Option<ListedObject> {
-    let (key, part) = key::parse(&meta.location)?;
+    let (key, part) = paths::parse(&meta.location)?;
     Some(ListedObject { key, part, size: meta.size, modified: modified(meta) })
 }
 
@@ -57,13 +56,13 @@ pub(super) fn modified(meta: &ObjectMeta) -> Timestamp {
     Timestamp(u64::try_from(meta.last_modified.timestamp_millis()).unwrap_or(0))
 }
 
-/// Lists the objects of one digest. Stores list whole folders or, in order, from an offset. So this starts at the
-/// digest and stops behind it.
+/// Lists the objects of one digest in a bucket. `object_store` cannot list by a prefix of a file name, only a whole
+/// folder or, in order, from an offset. So this starts at the digest, and stops after its last object.
 fn of_digest(inner: &Inner, digest: Digest) -> ObjectListing {
-    let folder = Path::from(key::folder(digest.algorithm()));
+    let folder = Path::from(paths::folder(digest.algorithm()));
     let offset = folder.clone().join(digest.hex());
     let metas = inner.store.list_with_offset(Some(&folder), &offset);
-    let prefix = format!("{folder}/{}", key::file_prefix(&digest));
+    let prefix = format!("{folder}/{}", paths::file_prefix(&digest));
     // A store that ignores the offset lists from the beginning, which is slower but finds the same objects.
     let up_to = metas.try_take_while({
         let prefix = prefix.clone();

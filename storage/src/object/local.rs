@@ -19,7 +19,7 @@ use roadstead_proto::offload::offload;
 
 use crate::checksums::ChecksumBuilder;
 use crate::free_space::FreeSpaceFloor;
-use crate::key;
+use crate::paths;
 use crate::temp_file::TempFile;
 
 /// Why a directory cannot be used.
@@ -31,16 +31,17 @@ pub struct LocalError {
     source: io::Error,
 }
 
-/// An open storage directory. All users share its lock, which the operating system releases with the process.
+/// An open storage directory. Every process that uses it holds a shared file lock, which the operating system releases
+/// when the process ends.
 #[derive(Debug)]
 pub(super) struct LocalDirectory {
     root: PathBuf,
-    /// Holds the lock. Also used to query the free disk space.
+    /// The open lock file. Also used to query the free disk space.
     lock: File,
     floor: FreeSpaceFloor,
 }
 
-/// The files that were removed at the start.
+/// How many leftover files of a killed process were removed when the directory was opened.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) struct StartupCleanup {
     /// Number of files that were never committed.
@@ -54,11 +55,11 @@ impl LocalDirectory {
     pub(super) fn open(root: &Path, floor: FreeSpaceFloor) -> Result<(Self, LocalFileSystem), LocalError> {
         let failed = |action| move |source| LocalError { path: root.to_owned(), action, source };
         create(root).map_err(failed("creating its folders"))?;
-        let lock = File::options().create(true).truncate(false).write(true).open(root.join(key::LOCK));
+        let lock = File::options().create(true).truncate(false).write(true).open(root.join(paths::LOCK));
         let lock = lock.map_err(failed("opening its lock file"))?;
 
-        // An apparent leftover may be a running put of another process. Only the sole user of the directory may remove
-        // it.
+        // A file that looks like a leftover may belong to a running put of another process. So leftovers are removed
+        // only if this process gets the exclusive lock.
         match lock.try_lock() {
             Ok(()) => {
                 let removed = remove_leftovers(root).map_err(failed("removing leftover files"))?;
@@ -87,13 +88,13 @@ impl LocalDirectory {
         &self.root
     }
 
-    /// Checks that `bytes` more may be written.
+    /// Checks that writing `bytes` more leaves the configured minimum of free disk space.
     pub(super) fn admit(&self, bytes: u64) -> io::Result<()> {
         self.floor.admit(&self.lock, bytes)
     }
 
-    /// Creates the file for a body of `key`. It has number 0, and uploads are numbered from 1, so a start removes both
-    /// in the same way. Blocks.
+    /// Creates the temporary file `<name>#0` for a body of `key`. `LocalFileSystem` numbers its own temporary files
+    /// from 1, so the names do not collide, and a start removes both kinds. Blocks.
     pub(super) fn create_temp_file(
         &self,
         key: ObjectKey,
@@ -108,15 +109,16 @@ impl LocalDirectory {
 
     /// The path of an object's content.
     pub(super) fn object(&self, key: &ObjectKey) -> PathBuf {
-        self.root.join(key::object_path(key).as_ref())
+        self.root.join(paths::object_path(key).as_ref())
     }
 
     /// Removes the temporary files of one key. Only the writer of that key may call this, after its commit failed.
     pub(super) async fn clear_temp_files(self: &Arc<Self>, key: ObjectKey) {
-        let paths = [key::object_path(&key), key::checksums_path(&key)].map(|path| self.root.join(path.as_ref()));
+        let paths = [paths::object_path(&key), paths::checksums_path(&key)].map(|path| self.root.join(path.as_ref()));
         let cleared = offload(move || {
             for path in paths {
-                // Numbers are assigned from 1 and a key has one writer, so the first missing number is the end.
+                // Temporary files are numbered from 1, and a key has only one writer at a time. So no file follows the
+                // first missing number.
                 for number in 1.. {
                     let mut name = path.clone().into_os_string();
                     name.push(format!("#{number}"));
@@ -139,9 +141,9 @@ impl LocalDirectory {
     pub(super) async fn names_of(self: &Arc<Self>, digest: Digest) -> io::Result<Vec<object_store::path::Path>> {
         let this = Arc::clone(self);
         let paths = offload(move || {
-            let prefix = key::file_prefix(&digest);
+            let prefix = paths::file_prefix(&digest);
             let names = files(&this.root, digest.algorithm())?.filter(|name| name.starts_with(&prefix));
-            let folder = key::folder(digest.algorithm());
+            let folder = paths::folder(digest.algorithm());
             Ok(names.map(|name| format!("{folder}/{name}").into()).collect())
         });
         paths.await.map_err(io::Error::other)?
@@ -152,8 +154,8 @@ impl LocalDirectory {
 /// gained an entry: a power loss that removes a folder would also remove its objects.
 fn create(root: &Path) -> io::Result<()> {
     let missing = root.ancestors().take_while(|dir| !dir.exists()).count();
-    for algorithm in key::ALGORITHMS {
-        fs::create_dir_all(root.join(key::folder(algorithm)))?;
+    for algorithm in paths::ALGORITHMS {
+        fs::create_dir_all(root.join(paths::folder(algorithm)))?;
     }
     // The last ancestor of a relative path is empty and stands for the current directory.
     let changed =
@@ -162,26 +164,27 @@ fn create(root: &Path) -> io::Result<()> {
 }
 
 fn files(root: &Path, algorithm: Algorithm) -> io::Result<impl Iterator<Item = String>> {
-    let entries = fs::read_dir(root.join(key::folder(algorithm)))?;
+    let entries = fs::read_dir(root.join(paths::folder(algorithm)))?;
     Ok(entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()))
 }
 
-/// Scans the names once. Nearly all are classified by their suffix, so that a start is not delayed.
+/// Removes temporary files, and checksum files without an object. Nearly all files are classified by their name alone,
+/// so that a start is not delayed.
 fn remove_leftovers(root: &Path) -> io::Result<StartupCleanup> {
     let mut removed = StartupCleanup::default();
     let top = fs::read_dir(root)?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-    for name in top.filter(|name| matches!(key::target_of_temp_file(name), Some(key::MARKER | key::PROBE))) {
+    for name in top.filter(|name| matches!(paths::target_of_temp_file(name), Some(paths::MARKER | paths::PROBE))) {
         fs::remove_file(root.join(name))?;
         removed.temp_files += 1;
     }
-    for algorithm in key::ALGORITHMS {
-        let folder = root.join(key::folder(algorithm));
+    for algorithm in paths::ALGORITHMS {
+        let folder = root.join(paths::folder(algorithm));
         for name in files(root, algorithm)? {
-            if key::target_of_temp_file(&name).is_some_and(|of| key::parse_file(algorithm, of).is_some()) {
+            if paths::target_of_temp_file(&name).is_some_and(|of| paths::parse_file(algorithm, of).is_some()) {
                 fs::remove_file(folder.join(name))?;
                 removed.temp_files += 1;
-            } else if let Some(object) = key::checksums_of(&name)
-                && key::parse_file(algorithm, object).is_some()
+            } else if let Some(object) = paths::checksums_of(&name)
+                && paths::parse_file(algorithm, object).is_some()
                 && !folder.join(object).try_exists()?
             {
                 fs::remove_file(folder.join(name))?;

@@ -29,27 +29,29 @@ use roadstead_proto::time::Timestamp;
 use super::handle::Inner;
 use super::list::modified;
 use crate::error::{Operation, StorageError};
-use crate::key;
-use crate::object::error::without_object;
+use crate::object::error::{ignore_missing, without_object};
+use crate::paths;
 
-/// The first line of a record: the version of its format.
+/// The first line of the file that records a running multipart upload. It states the version of the file's format.
 const RECORD_HEADING: &str = "roadstead-upload 1\n";
-/// Larger files are not records. The ids of known stores have some hundred bytes.
+/// Size limit of the file that records a running multipart upload. A larger file is not read. The upload ids of known
+/// stores have a few hundred bytes.
 const RECORD_MAX_BYTES: u64 = 16 * 1024;
 /// Most concurrent aborts of unfinished uploads.
 const CONCURRENT_ABORTS_MAX: usize = 8;
 
 /// Begins the upload of an object. Its parts are removed if the upload is aborted, or if this process is killed.
 pub(super) async fn begin(inner: &Inner, key: &ObjectKey) -> Result<Box<dyn MultipartUpload>> {
-    let path = key::object_path(key);
+    let path = paths::object_path(key);
     let Some(uploads) = &inner.uploads else { return inner.store.put_multipart(&path).await };
     let id = uploads.create_multipart(&path).await?;
-    let record = key::upload_path(key, &id);
+    let record = paths::upload_path(key, &id);
     let written = inner.store.put(&record, format!("{RECORD_HEADING}{id}").into()).await;
     let store = Arc::clone(&inner.store);
     let uploads = Arc::clone(uploads);
     let mut upload = UploadById { store, uploads, path, id, record, next: 0, parts: Arc::default() };
-    // Without a record, the upload could never be found again.
+    // The upload is aborted if the file that records its id cannot be written. Without that file, no gateway could find
+    // and abort the upload after a crash.
     if let Err(record_error) = written {
         if let Err(error) = upload.abort().await {
             let error = &error as &dyn std::error::Error;
@@ -60,11 +62,11 @@ pub(super) async fn begin(inner: &Inner, key: &ObjectKey) -> Result<Box<dyn Mult
     Ok(Box::new(upload))
 }
 
-/// Aborts the uploads that were recorded before `begun_before`, and returns their number. The records of those that
-/// cannot be aborted now remain.
+/// Aborts the multipart uploads that began before `begun_before`, and returns their number. If an abort fails, the file
+/// that records the upload stays, so that a later call tries again.
 pub(super) async fn abort_unfinished(inner: &Inner, begun_before: Timestamp) -> Result<u64, StorageError> {
     let Some(uploads) = &inner.uploads else { return Ok(0) };
-    let records = inner.store.list(Some(&key::UPLOADS.into()));
+    let records = inner.store.list(Some(&paths::UPLOADS.into()));
     let due = records.try_filter(|record| std::future::ready(modified(record) < begun_before));
     let aborted = due.map_ok(async |record| {
         let aborted = abort_recorded(&*inner.store, &**uploads, &record).await;
@@ -79,14 +81,15 @@ pub(super) async fn abort_unfinished(inner: &Inner, begun_before: Timestamp) -> 
     count.map_err(|error| without_object(Operation::List, error))
 }
 
-/// Returns whether `record` was a record of an upload.
+/// Aborts the multipart upload whose id is stored in the file `record`, and removes that file. Returns `false` if the
+/// file is gone or is not valid.
 async fn abort_recorded(store: &dyn ObjectStore, uploads: &dyn MultipartStore, record: &ObjectMeta) -> Result<bool> {
-    let Some(key) = key::parse_upload(&record.location) else { return Ok(false) };
+    let Some(key) = paths::parse_upload(&record.location) else { return Ok(false) };
     let mut text = Vec::new();
     if record.size <= RECORD_MAX_BYTES {
         match store.get(&record.location).await {
             Ok(response) => text = response.bytes().await?.into(),
-            // The upload has just ended.
+            // The file was removed after it was listed, so the upload has just ended.
             Err(Error::NotFound { .. }) => return Ok(false),
             Err(error) => return Err(error),
         }
@@ -96,24 +99,18 @@ async fn abort_recorded(store: &dyn ObjectStore, uploads: &dyn MultipartStore, r
         tracing::warn!(record = %record.location, "ignoring the record of an upload: it has the format of another release");
         return Ok(false);
     };
-    abort(uploads, &key::object_path(&key), &id.to_owned()).await?;
+    abort(uploads, &paths::object_path(&key), &id.to_owned()).await?;
     remove_record(store, &record.location).await?;
     Ok(true)
 }
 
 /// A missing upload counts as aborted: it was completed, or the response to an earlier abort was lost.
 async fn abort(uploads: &dyn MultipartStore, path: &Path, id: &String) -> Result<()> {
-    match uploads.abort_multipart(path, id).await {
-        Err(Error::NotFound { .. }) => Ok(()),
-        result => result,
-    }
+    ignore_missing(uploads.abort_multipart(path, id).await)
 }
 
 async fn remove_record(store: &dyn ObjectStore, record: &Path) -> Result<()> {
-    match store.delete(record).await {
-        Err(Error::NotFound { .. }) => Ok(()),
-        result => result,
-    }
+    ignore_missing(store.delete(record).await)
 }
 
 struct UploadById {
@@ -128,8 +125,8 @@ struct UploadById {
 }
 
 impl UploadById {
-    /// Removes the record in a separate task, because the commit of the object does not depend on it. A record that
-    /// remains is removed by [`abort_unfinished`].
+    /// Removes the file that records this upload. That runs in a separate task, because the commit of the object does
+    /// not depend on it. If it fails, [`abort_unfinished`] removes the file later.
     fn end(&self) {
         let store = Arc::clone(&self.store);
         let record = self.record.clone();

@@ -7,7 +7,8 @@ use crate::error::{BodyError, Cause, with_causes};
 
 pub(crate) fn plain_cause(error: &object_store::Error) -> Cause {
     let original = with_causes(error);
-    // An error response is a page of XML, of which two fields are useful. That of a proxy is HTML.
+    // The message may end with the body of an error response. A store sends XML, of which only `Code` and `Message` are
+    // useful. A proxy sends HTML, which is left out.
     let (text, page) = original.split_at(original.find('<').unwrap_or(original.len()));
     let code = field(page, "Code");
     let (request, cause) = split_request(text).unzip();
@@ -15,7 +16,7 @@ pub(crate) fn plain_cause(error: &object_store::Error) -> Cause {
     let cause = plain_error(cause.or_else(without_store).unwrap_or(text));
     let parts = [request, Some(cause.trim_end_matches([' ', ':', '\n', '\u{feff}'])), code, field(page, "Message")];
     let mut text = parts.into_iter().flatten().collect::<Vec<_>>().join(": ");
-    // The circuit breaker repeats an earlier error, with its advice.
+    // The text may contain the advice already, because the circuit breaker quotes an earlier error.
     if let Some(advice) = code.and_then(advice_for_code).or_else(|| advice_for_text(&original))
         && !text.contains(advice)
     {
@@ -31,7 +32,7 @@ fn split_request(text: &str) -> Option<(&str, &str)> {
     Some((request.split('?').next()?, cause))
 }
 
-/// The first line of an element.
+/// The first line of the text in the XML element `name`.
 fn field<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = xml.split_once(&format!("<{name}>"))?;
     rest.split_once(&format!("</{name}>"))?.0.trim().lines().next()

@@ -21,8 +21,8 @@ use super::verify_blocks::{BlockCheck, Blocks};
 use crate::blob::{BlobStream, check_range};
 use crate::checksums::BLOCK_BYTES;
 use crate::error::{Damage, Operation, StorageError};
-use crate::key;
 use crate::object::handle::Inner;
+use crate::paths;
 
 pub(super) async fn get(
     inner: &Arc<Inner>,
@@ -49,15 +49,15 @@ pub(super) async fn get(
 
 /// Handles an empty range: reads nothing, but fails if the object does not exist.
 async fn read_nothing(inner: &Inner, key: &ObjectKey, size: u64) -> Result<BlobStream, StorageError> {
-    match inner.store.head(&key::object_path(key)).await {
+    match inner.store.head(&paths::object_path(key)).await {
         Ok(meta) if meta.size == size => Ok(futures::stream::empty().boxed()),
         Ok(meta) => Err(StorageError::corrupt(key, Damage::Size { expected: size, actual: meta.size })),
         Err(error) => Err(inner.convert_error(Operation::Get, key, error).await),
     }
 }
 
-/// Reads a small object. It is verified as a whole against its digest, or by block against checksums from an earlier
-/// read.
+/// Reads an object of at most one chunk (4 MiB). It is verified as a whole against its digest, or block by block
+/// against checksums from an earlier read.
 async fn open_small(inner: &Arc<Inner>, key: &ObjectKey, size: u64, span: Range<u64>) -> Result<Blocks, StorageError> {
     let in_parts = span != (0..size);
     if in_parts && let Some(checksums) = inner.checksums.get(key, size).await {
@@ -78,14 +78,15 @@ async fn open_small(inner: &Arc<Inner>, key: &ObjectKey, size: u64, span: Range<
 
 /// Reads a large object, which is verified by block.
 async fn open_large(inner: &Arc<Inner>, key: &ObjectKey, size: u64, span: Range<u64>) -> Result<Blocks, StorageError> {
-    // Requested concurrently. The object's error takes precedence: if the object is missing, the error for its
-    // checksums is misleading.
+    // The object and its checksums are requested concurrently. The object's error takes precedence: if the object is
+    // missing, the error for its checksums is misleading.
     let opened = Blocks::open(inner, key, size, span.clone());
     let (blocks, checksums) = futures::join!(opened, stored_checksums::load(inner, key, size));
     let (mut blocks, checksums) = match (blocks?, checksums) {
         (_, Err(StorageError::Corrupt { source: Damage::Checksums(cause), .. })) if !inner.is_read_only => {
             let checksums = stored_checksums::recreate(inner, key, size, cause).await?;
-            // Opened again, because the first response may have timed out meanwhile.
+            // The object is opened again, because the first response may have timed out while the checksums were
+            // recreated.
             (Blocks::open(inner, key, size, span).await?, checksums)
         }
         (blocks, checksums) => (blocks, checksums?),

@@ -8,14 +8,15 @@ use roadstead_proto::cache::entry::ObjectKey;
 use super::verify_blocks::Blocks;
 use crate::checksums::{Checksums, ChecksumsError, encoded_len};
 use crate::error::{Damage, Operation, StorageError, TaskAborted};
-use crate::key;
 use crate::object::error::translate;
 use crate::object::handle::Inner;
+use crate::paths;
 
 /// Returns the checksums of a large object, from memory or from the store.
 pub(super) async fn load(inner: &Inner, key: &ObjectKey, size: u64) -> Result<Arc<Checksums>, StorageError> {
     let checksums = inner.checksums.get_or_load(key, read(inner, key, size)).await?;
-    // The cached checksums may have been loaded by a caller with another size.
+    // The cache key does not include the size, so the cached checksums may be those that another caller loaded for a
+    // different size.
     if checksums.size() == size {
         Ok(checksums)
     } else {
@@ -25,7 +26,7 @@ pub(super) async fn load(inner: &Inner, key: &ObjectKey, size: u64) -> Result<Ar
 
 async fn read(inner: &Inner, key: &ObjectKey, size: u64) -> Result<Arc<Checksums>, StorageError> {
     let unusable = |error: ChecksumsError| StorageError::corrupt(key, Damage::Checksums(error));
-    let response = match inner.store.get(&key::checksums_path(key)).await {
+    let response = match inner.store.get(&paths::checksums_path(key)).await {
         Ok(response) => response,
         Err(error) => {
             return Err(match inner.convert_error(Operation::Get, key, error).await {
@@ -34,7 +35,7 @@ async fn read(inner: &Inner, key: &ObjectKey, size: u64) -> Result<Arc<Checksums
             });
         }
     };
-    // Checked before anything is read, so that stored data never determines how much memory is allocated.
+    // The size is checked before the body is read, so that stored data never determines how much memory is allocated.
     if response.meta.size != encoded_len(size) {
         return Err(unusable(ChecksumsError::Invalid));
     }
@@ -46,12 +47,12 @@ async fn read(inner: &Inner, key: &ObjectKey, size: u64) -> Result<Arc<Checksums
 
 /// Stores the checksums of a large object.
 pub(super) async fn store(inner: &Inner, key: &ObjectKey, checksums: &Checksums) -> Result<(), StorageError> {
-    let stored = inner.store.put(&key::checksums_path(key), checksums.encode(&key.digest).into()).await;
+    let stored = inner.store.put(&paths::checksums_path(key), checksums.encode(&key.digest).into()).await;
     stored.map(drop).map_err(|error| translate(Operation::Put, key, error))
 }
 
-/// Reads a whole object, verifies it against its digest, and stores new checksums. `cause` says why it has no usable ones:
-/// a secret key was replaced, or they were changed or deleted.
+/// Reads a whole object, verifies it against its digest, and stores new checksums. `cause` says why the old checksums
+/// cannot be used: the secret key was replaced, or they were changed or deleted.
 pub(super) async fn recreate(
     inner: &Arc<Inner>,
     key: &ObjectKey,
@@ -60,10 +61,10 @@ pub(super) async fn recreate(
 ) -> Result<Arc<Checksums>, StorageError> {
     let inner = Arc::clone(inner);
     let key = *key;
-    // In a separate task, so that the result is not lost if the client does not wait for it.
+    // This runs in a separate task, so that the new checksums are stored even if the client disconnects meanwhile.
     let recreated = tokio::spawn(async move {
         let _guard = inner.writers.lock(key).await;
-        // Another reader has waited for the same task.
+        // Another reader may have recreated the checksums while this task waited for the lock.
         if let Ok(checksums) = load(&inner, &key, size).await {
             return Ok(checksums);
         }

@@ -18,23 +18,24 @@ use roadstead_proto::time::Timestamp;
 use super::format_marker::{BackendError, check_marker, check_marker_text, check_present, marker_text};
 use super::handle::Inner;
 use super::local::LocalDirectory;
-use super::options::Options;
+use super::upload_concurrency::Options;
 use super::{list, multipart_upload, read, write};
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
 use crate::checksums::ChecksumKeys;
 use crate::error::{Operation, StorageError, TaskAborted};
 use crate::free_space::FreeSpaceFloor;
-use crate::key;
 use crate::memory_tier::verified_files::VerifiedFiles;
 use crate::memory_use::caches::ChecksumMemory;
 use crate::object::error::without_object;
+use crate::paths;
 use crate::temp_file::TempFile;
 
 /// The clients of a bucket. Names are relative to the configured prefix.
 #[derive(Clone)]
 pub(crate) struct Bucket {
     pub(crate) objects: Arc<dyn ObjectStore>,
-    /// Uploads with ids that survive the process. `None` for Azure, which removes abandoned parts after a week.
+    /// Starts multipart uploads by id, so that another process can abort them. `None` for Azure, which removes
+    /// abandoned parts after a week.
     pub(crate) uploads: Option<Arc<dyn MultipartStore>>,
     /// Signs URLs for the public endpoint.
     pub(crate) signer: Arc<dyn Signer>,
@@ -51,8 +52,8 @@ impl ObjectTier {
     pub async fn open_local(path: &Path, keys: &ChecksumKeys, options: Options) -> Result<Self, BackendError> {
         let path = path.to_owned();
         let open = move || {
-            // Before the leftovers are removed, so that a store of another format stays as it is.
-            if let Ok(marker) = std::fs::read(path.join(key::MARKER)) {
+            // The format is checked before leftovers are removed, so that a store of another format stays untouched.
+            if let Ok(marker) = std::fs::read(path.join(paths::MARKER)) {
                 check_marker_text(&marker)?;
             }
             Ok::<_, BackendError>(LocalDirectory::open(&path, FreeSpaceFloor(options.min_free_bytes))?)
@@ -62,7 +63,8 @@ impl ObjectTier {
         Self::checked(Inner::new(Arc::new(store), None, None, Some(Arc::new(directory)), keys.clone(), options)).await
     }
 
-    /// Opens any store. `uploads` is for one that keeps the parts of abandoned uploads until they are aborted.
+    /// Opens any `ObjectStore`. Pass `uploads` if the store keeps the parts of abandoned multipart uploads until they
+    /// are aborted.
     pub async fn open(
         store: Arc<dyn ObjectStore>,
         uploads: Option<Arc<dyn MultipartStore>>,
@@ -72,13 +74,15 @@ impl ObjectTier {
         Self::checked(Inner::new(store, uploads, None, None, keys.clone(), options)).await
     }
 
-    /// The tier over a bucket. Sends no request: nothing may be written before [`ObjectTier::check_layout`] has succeeded.
+    /// Creates the store for a bucket, without sending a request. Nothing may be written before
+    /// [`ObjectTier::check_layout`] has succeeded.
     pub(crate) fn of_bucket(bucket: Bucket, keys: &ChecksumKeys, options: Options) -> Self {
         let inner = Inner::new(bucket.objects, bucket.uploads, Some(bucket.signer), None, keys.clone(), options);
         Self { inner: Arc::new(inner) }
     }
 
-    /// Checks that the store has the layout of this release. Marks an empty store as such.
+    /// Checks that the store's marker object names the format version of this release. Writes the marker if the store
+    /// has none.
     pub(crate) async fn check_layout(&self) -> Result<(), BackendError> {
         check_marker(&self.inner.store).await
     }
@@ -93,10 +97,11 @@ impl ObjectTier {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Opens a store for reading. Sends no request before the first read, so the store may be unreachable now. If an
-    /// object is missing, the marker is still checked.
+    /// Opens a store for reading. Sends no request before the first read, so the store may be unreachable now. As in a
+    /// writable store, an object is reported as missing only if the store's marker object exists.
     ///
-    /// A large object without valid checksums counts as damaged: there is no time to verify it as a whole.
+    /// A large object without valid checksums counts as damaged: verifying it as a whole would delay the read for too
+    /// long.
     pub fn for_reading(store: Arc<dyn ObjectStore>, keys: &ChecksumKeys, options: Options) -> Self {
         let inner = Inner::new(store, None, None, None, keys.clone(), options);
         Self { inner: Arc::new(Inner { is_read_only: true, ..inner }) }
@@ -110,7 +115,6 @@ impl ObjectTier {
         Arc::clone(&self.inner.verified_files)
     }
 
-    /// The cache of checksums.
     pub(crate) fn checksum_memory(&self) -> ChecksumMemory {
         self.inner.checksums.clone()
     }
@@ -119,7 +123,7 @@ impl ObjectTier {
 #[async_trait]
 impl BlobStore for ObjectTier {
     async fn stat(&self, key: &ObjectKey) -> Result<ObjectStat, StorageError> {
-        match self.inner.store.head(&key::object_path(key)).await {
+        match self.inner.store.head(&paths::object_path(key)).await {
             Ok(meta) => Ok(ObjectStat { size: meta.size }),
             Err(error) => Err(self.inner.convert_error(Operation::Stat, key, error).await),
         }
@@ -159,7 +163,7 @@ impl BlobStore for ObjectTier {
             return Ok(None);
         }
         self.probe().await?;
-        let probe = self.inner.store.head(&key::PROBE.into()).await;
+        let probe = self.inner.store.head(&paths::PROBE.into()).await;
         let written_at = probe.map_err(|error| without_object(Operation::Probe, error))?.last_modified;
         Ok(u64::try_from(written_at.timestamp_millis()).ok().map(Timestamp))
     }
@@ -167,16 +171,13 @@ impl BlobStore for ObjectTier {
     async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>, StorageError> {
         let signer = self.inner.signer.as_ref().filter(|_| !self.inner.rejects_signed_urls.load(Ordering::Relaxed));
         let Some(signer) = signer else { return Ok(None) };
-        let signed = signer.signed_url(Method::GET, &key::object_path(key), ttl).await;
+        let signed = signer.signed_url(Method::GET, &paths::object_path(key), ttl).await;
         signed.map(|url| Some(SignedUrl::new(url))).map_err(|error| without_object(Operation::Presign, error))
     }
 
     async fn probe(&self) -> Result<(), StorageError> {
-        let result = async {
-            check_present(&self.inner.store, Operation::Probe).await?;
-            let written = self.inner.store.put(&key::PROBE.into(), marker_text().into()).await;
-            written.map(drop).map_err(|error| without_object(Operation::Probe, error))
-        };
-        result.await
+        check_present(&self.inner.store, Operation::Probe).await?;
+        let written = self.inner.store.put(&paths::PROBE.into(), marker_text().into()).await;
+        written.map(drop).map_err(|error| without_object(Operation::Probe, error))
     }
 }

@@ -19,14 +19,14 @@ use roadstead_proto::offload::offload;
 
 use crate::checksums::{BLOCK_BYTES, ChecksumBuilder, ChecksumKeys, Checksums};
 use crate::error::{Damage, Operation, StorageError, TaskAborted};
-use crate::key;
 use crate::memory_tier::verified_files::VerifiedFile;
 use crate::memory_use::buffer_pool::Pool;
 use crate::object::error::translate;
 use crate::object::handle::Inner;
+use crate::paths;
 
-/// Blocks per call to a blocking thread: enough to make the cost of the call negligible, and so few that a large read
-/// does not hold a whole chunk.
+/// How many blocks of a file one call to a blocking thread reads. That is enough to make the cost of the call
+/// negligible, and still much less memory than a whole 4 MiB chunk.
 const BLOCKS_PER_CALL: usize = 4;
 
 /// The blocks of one object, starting at a block boundary.
@@ -35,7 +35,7 @@ pub(super) struct Blocks {
     source: ObjectSource,
     pool: Arc<Pool>,
     pub(super) check: BlockCheck,
-    /// Where the verified blocks of a file are noted.
+    /// For a local file: the record of its verified blocks, which lets later readers skip the hashing.
     verified: Option<Arc<VerifiedFile>>,
     /// Blocks that are read and not yet returned.
     pub(super) ready: VecDeque<Bytes>,
@@ -70,7 +70,7 @@ impl Blocks {
         {
             return Err(StorageError::corrupt(key, Damage::Size { expected: size, actual: 0 }));
         }
-        let path = key::object_path(key);
+        let path = paths::object_path(key);
         let options = GetOptions { range: Some(GetRange::Bounded(span.clone())), ..GetOptions::default() };
         let response = match inner.store.get_opts(&path, options).await {
             Ok(response) => response,
@@ -78,8 +78,8 @@ impl Blocks {
                 return Err(inner.convert_error(Operation::Get, key, error).await);
             }
             Err(error) => {
-                // A range beyond the end of a truncated object fails like an outage. Only the size shows the
-                // difference.
+                // If the object was truncated, a request for a range beyond its end fails with the same error as in an
+                // outage. So the object's size is queried to tell the two apart.
                 let failure = translate(Operation::Get, key, error);
                 return Err(match inner.store.head(&path).await {
                     Ok(meta) if meta.size != size => {
@@ -146,8 +146,9 @@ impl Blocks {
         Ok(Some(block))
     }
 
-    /// Reads all blocks of an object that was opened from its beginning, and verifies them against its digest. Returns the
-    /// checksums. The blocks passed to `keep` are not verified before this returns.
+    /// Reads all blocks of an object that was opened from its beginning, verifies them against its digest, and returns
+    /// their checksums. `keep` gets each block before it is verified, so the blocks may be used only after this has
+    /// returned `Ok`.
     pub(super) async fn verify_object(
         &mut self,
         keys: &ChecksumKeys,
@@ -175,7 +176,8 @@ impl Blocks {
                 let file = Arc::clone(file);
                 let pool = Arc::clone(&self.pool);
                 let from = self.read;
-                // Allocated on this thread: allocators keep memory for each thread, and hundreds of threads read files.
+                // The buffers are allocated here and not on the blocking thread: allocators keep freed memory for each
+                // thread, and hundreds of threads read files.
                 let lengths = (0..requested).step_by(BLOCK_BYTES as usize).map(|at| (requested - at).min(BLOCK_BYTES));
                 let buffers = lengths.map(|len| (len, pool.take(len as usize))).collect();
                 let read = offload(move || read_file(&file, &pool, from, buffers)).await;
@@ -197,7 +199,7 @@ impl Blocks {
     }
 }
 
-/// Each of the `buffers` comes with the number of bytes to read into it.
+/// Reads consecutive blocks from offset `from`. Each of the `buffers` comes with the number of bytes to read into it.
 fn read_file(
     mut file: &File,
     pool: &Arc<Pool>,

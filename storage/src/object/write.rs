@@ -30,14 +30,14 @@ use super::{multipart_upload, stored_checksums};
 use crate::blob::{ObjectStat, PutBody};
 use crate::checksums::ChecksumBuilder;
 use crate::error::{Operation, Rejection, StorageError, TaskAborted};
-use crate::key;
 use crate::object::error::{from_file_error, translate};
 use crate::object::handle::Inner;
 use crate::part_sizes::part_at;
+use crate::paths;
 use crate::temp_file::TempFile;
 
-/// Smaller pieces are copied together. Otherwise a slow body would become a list of thousands of small slices, each of
-/// which keeps its whole network buffer in memory.
+/// Pieces of a body below this size are copied into a common buffer. Otherwise a slow body would become a list of
+/// thousands of small slices, each of which keeps its whole network buffer in memory.
 const SMALL_PIECE: usize = 64 * 1024;
 
 pub(super) async fn put(inner: &Arc<Inner>, key: &ObjectKey, body: PutBody) -> Result<ObjectStat, StorageError> {
@@ -59,7 +59,7 @@ pub(super) async fn put(inner: &Arc<Inner>, key: &ObjectKey, body: PutBody) -> R
     }
 }
 
-/// A part with less needs no permit.
+/// A part that has at most this many bytes is not charged to the memory budget of uploads.
 const UNCOUNTED_BYTES: usize = 64 * 1024;
 
 /// Excludes other writers of the same key until dropped.
@@ -98,9 +98,10 @@ pub(super) async fn commit(inner: &Arc<Inner>, mut temp_file: TempFile) -> Resul
 /// An uncommitted object. Dropping it removes everything that it has written.
 struct UncommittedObject {
     inner: Arc<Inner>,
-    /// Taken by the first of commit, discard and drop.
+    /// The state of the upload. `commit`, `discard` or `drop` takes it, whichever runs first.
     work: Option<UploadWork>,
-    /// The stated size, if the number of parts is limited.
+    /// The announced size of the body, which determines the part sizes. `None` if it is unknown, and for a local
+    /// directory, which has no limit on the number of parts.
     size: Option<u64>,
 }
 
@@ -140,11 +141,13 @@ impl UncommittedObject {
         while !piece.is_empty() {
             let at = work.checksum_builder.size() - piece.len() as u64;
             let part = part_at(inner.options.part_bytes as u64, *size, at);
-            // A full part is sent only when another byte has arrived: until then the body may still fit in one `put`.
+            // A full part is sent only when the next byte has arrived. Until then, the body may still end within its
+            // first part, and need no multipart upload.
             if at == part.start && at > 0 {
                 work.send_part(inner).await?;
             }
-            // The first bytes need no memory worth counting. While their writer waits for more, others can write.
+            // The first bytes of a part are buffered without reserving memory from the upload budget. So a put that is
+            // still waiting for most of its part does not hold memory that other puts need.
             if work.part.permit.is_none() && work.part.len + piece.len() > UNCOUNTED_BYTES {
                 let permits = inner.options.permits_for((part.end - part.start) as usize);
                 work.part.permit = Arc::clone(&inner.upload_budget).acquire_many_owned(permits).await.ok();
@@ -164,7 +167,8 @@ impl UncommittedObject {
             let result = inner.finish(&key, checksum_builder, part, upload).await;
             let guard: WriteGuard = Box::new(guard);
             let result = result.map(|stat| UnacknowledgedCommit { stat, undo: Some((inner, key, guard)) });
-            // If the caller is dropped before it receives the result, the result is dropped with the channel.
+            // If the caller is gone before it receives the result, the result is dropped with the channel, which
+            // removes the object again.
             drop(sender.send(result));
         });
         match receiver.await {
@@ -175,7 +179,7 @@ impl UncommittedObject {
 
     async fn discard(mut self) {
         if let Some(work) = self.work.take() {
-            // In a separate task, so that the clean-up completes even if the caller is dropped.
+            // The clean-up runs in a separate task, so that it completes even if the caller is dropped.
             let cleaned = tokio::spawn(work.clean_up());
             if let Err(error) = cleaned.await {
                 tracing::warn!(error = &error as &dyn std::error::Error, "the clean-up after a failed put was aborted");
@@ -187,7 +191,8 @@ impl UncommittedObject {
 impl Drop for UncommittedObject {
     fn drop(&mut self) {
         let Some(work) = self.work.take_if(|work| work.upload.is_some()) else { return };
-        // Without a runtime, the local directory's upload still removes its file when dropped.
+        // Without a runtime there is no clean-up task. An upload to a local directory still removes its file when it is
+        // dropped.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(work.clean_up());
         }
@@ -236,7 +241,8 @@ impl UploadWork {
         Ok(())
     }
 
-    /// Aborts the upload. Nothing was committed, so nothing else has to be removed. The key is free afterwards.
+    /// Aborts the upload, and then unlocks the key for other writers. Nothing was committed, so nothing else has to be
+    /// removed.
     async fn clean_up(self) {
         if let Some(upload) = self.upload {
             upload.abort(&self.key).await;
@@ -273,8 +279,8 @@ impl Upload {
 
     async fn abort(mut self, key: &ObjectKey) {
         self.parts.shutdown().await;
-        // After a failed commit, a local upload returns "aborted" here: it has forgotten its file, which `clear_temp_files`
-        // then removes.
+        // An error is expected here after a failed commit to a local directory: `LocalFileSystem` has then forgotten
+        // the name of its temporary file. `clear_temp_files` removes that file.
         if let Err(error) = self.handle.abort().await {
             tracing::debug!(%key, error = &error as &dyn std::error::Error, "failed to abort an upload");
         }
@@ -293,12 +299,12 @@ impl Inner {
         let size = checksum_builder.size();
         let committed = async {
             if size > CHUNK_BYTES {
-                // Written before the object, so that a visible object always has its checksums.
+                // The checksums are written before the object, so that a visible object always has them.
                 stored_checksums::store(self, key, &checksum_builder.finish()).await?;
             }
             let stored = match &mut upload {
                 Some(upload) => upload.complete(part).await,
-                None => self.store.put(&key::object_path(key), part.take().0).await.map(drop),
+                None => self.store.put(&paths::object_path(key), part.take().0).await.map(drop),
             };
             stored.map_err(|error| translate(Operation::Put, key, error))
         };
@@ -312,7 +318,8 @@ impl Inner {
         Err(error)
     }
 
-    /// Like `finish`, for a body that is already in its file.
+    /// Commits a body that is already in a temporary file: stores its checksums, and renames the file. After an error
+    /// nothing is visible.
     async fn finish_temp_file(&self, key: &ObjectKey, mut temp_file: TempFile) -> Result<ObjectStat, StorageError> {
         let Some(local) = self.local.clone() else {
             return Err(StorageError::Rejected { operation: Operation::Put, source: Rejection::ForeignTempFile(*key) });
@@ -337,11 +344,11 @@ impl Inner {
         }
     }
 
-    /// Removes everything that a writer of `key` may have left. The caller must hold the key's guard, so that no other
-    /// writer uses the key.
+    /// Removes everything that a writer of `key` may have left. The caller must hold the write lock of the key, so that
+    /// no other writer uses it.
     async fn remove_leftovers(&self, key: &ObjectKey) {
         match self.remove(key).await {
-            // The outage is reported elsewhere, and every put fails during it.
+            // An outage is not logged here: it is reported elsewhere, and every put fails during it.
             Ok(()) | Err(StorageError::Unavailable { .. }) => {}
             Err(error) => {
                 let error = &error as &dyn std::error::Error;
@@ -358,7 +365,8 @@ impl Inner {
 #[derive(Default)]
 struct UploadPart {
     pieces: Vec<Bytes>,
-    /// Small pieces, copied together.
+    /// A buffer into which small pieces of the body are copied, so that they do not keep their network buffers in
+    /// memory.
     tail: BytesMut,
     len: usize,
     /// This part's share of the memory budget of all uploads.

@@ -12,7 +12,6 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::time::Timestamp;
 
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
-use crate::disk_tier::DiskTier;
 use crate::error::{Operation, StorageError};
 use crate::temp_file::TempFile;
 
@@ -61,10 +60,6 @@ impl BlobStore for CountingStore {
 
     async fn get_uncached(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream, StorageError> {
         self.inner.get_uncached(key, size, range).await
-    }
-
-    fn disk_tier(&self) -> Option<&Arc<DiskTier>> {
-        self.inner.disk_tier()
     }
 
     fn reads_from_disk(&self, key: &ObjectKey, at: u64) -> bool {

@@ -10,7 +10,6 @@ use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::time::Timestamp;
 
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
-use crate::disk_tier::DiskTier;
 use crate::error::{Operation, Rejection, StorageError};
 use crate::temp_file::TempFile;
 
@@ -68,10 +67,6 @@ impl BlobStore for FailingWrites {
 
     async fn get_uncached(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream, StorageError> {
         self.inner.get_uncached(key, size, range).await
-    }
-
-    fn disk_tier(&self) -> Option<&Arc<DiskTier>> {
-        self.inner.disk_tier()
     }
 
     fn reads_from_disk(&self, key: &ObjectKey, at: u64) -> bool {

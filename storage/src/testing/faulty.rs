@@ -23,7 +23,6 @@ use opentelemetry::metrics::Meter;
 
 use super::gate::Gate;
 use super::sample::checksum_keys;
-use crate::blob::BlobStore;
 use crate::config::Config;
 use crate::object::{ObjectTier, Options};
 
@@ -123,14 +122,14 @@ impl FaultyStore {
     }
 
     /// Builds the whole stack over this store, like [`crate::open()`]. Ignores the configured backend.
-    pub async fn stack(self: &Arc<Self>, config: &Config, meter: &Meter) -> Arc<dyn BlobStore> {
+    pub async fn stack(self: &Arc<Self>, config: &Config, meter: &Meter) -> crate::open::Opened {
         let options = Options::local(config.upload_bytes, config.checksum_bytes());
         let uploads = self.uploads.is_some().then(|| Arc::clone(self) as _);
         let objects = ObjectTier::open(Arc::clone(self) as _, uploads, &checksum_keys(), options).await;
         crate::open::stack(objects.unwrap(), config, meter).await
     }
 
-    /// The owner and the backups in this store.
+    /// Access to the metadata backups in this store, and to the note that names its cluster.
     pub fn cluster_objects(self: &Arc<Self>) -> crate::object::ClusterObjects {
         ObjectTier::for_reading(Arc::clone(self) as _, &checksum_keys(), Options::cloud(0, 0)).cluster_objects()
     }
@@ -146,7 +145,7 @@ impl FaultyStore {
 
     /// The paths and contents of the records of multipart uploads, read without faults.
     pub async fn upload_records(&self) -> BTreeMap<String, String> {
-        let metas = self.inner.list(Some(&crate::key::UPLOADS.into()));
+        let metas = self.inner.list(Some(&crate::paths::UPLOADS.into()));
         let records = metas.filter_map(|meta| async {
             let path = meta.ok()?.location;
             let bytes = self.inner.get(&path).await.ok()?.bytes().await.ok()?;
@@ -180,7 +179,7 @@ impl FaultyStore {
     /// The keys of all objects and checksums, listed without faults.
     pub async fn objects(&self) -> BTreeSet<String> {
         let metas: Vec<ObjectMeta> = self.inner.list(None).filter_map(|meta| async { meta.ok() }).collect().await;
-        metas.iter().filter_map(|meta| Some(crate::key::parse(&meta.location)?.0.to_string())).collect()
+        metas.iter().filter_map(|meta| Some(crate::paths::parse(&meta.location)?.0.to_string())).collect()
     }
 
     /// Removes all faults.

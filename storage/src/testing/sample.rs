@@ -53,7 +53,7 @@ impl Sample {
         Self { key: ObjectKey { digest: Digest::of(algorithm, &bytes), token: FencingToken(1) }, bytes: bytes.into() }
     }
 
-    /// The same bytes under another fencing token.
+    /// This sample under another fencing token, and so with another key.
     pub fn with_token(&self, token: u64) -> Self {
         Self { key: ObjectKey { token: FencingToken(token), ..self.key }, bytes: self.bytes.clone() }
     }
@@ -74,23 +74,23 @@ impl Sample {
         pieces.boxed()
     }
 
-    /// The bytes as an unverified body.
+    /// The bytes as the body of a put.
     pub fn body(&self) -> PutBody {
-        PutBody::unchecked(self.stream())
+        PutBody::verified(self.stream())
     }
 
-    /// An unverified body that ends with an error after `bytes` bytes.
+    /// A body that ends with an error after `bytes` bytes.
     pub fn body_failing_after(&self, bytes: usize) -> PutBody {
         let end = futures::stream::iter([Err(BodyError::from("the connection was reset"))]);
         let part = Self { bytes: self.bytes.slice(..bytes), ..self.clone() };
-        PutBody::unchecked(part.stream().chain(end).boxed())
+        PutBody::verified(part.stream().chain(end).boxed())
     }
 
-    /// An unverified body that does not end before `gate` opens.
+    /// A body that does not end before `gate` opens.
     pub fn body_held_at_its_end(&self, gate: &Gate) -> PutBody {
         let gate = gate.clone();
         let end = futures::stream::once(async move { gate.pass().await }).filter_map(|()| async { None });
-        PutBody::unchecked(self.stream().chain(end).boxed())
+        PutBody::verified(self.stream().chain(end).boxed())
     }
 
     /// Begins a put and kills its process before the body ends: the runtime of the put ends without any clean-up.

@@ -35,7 +35,7 @@ pub struct Subject {
 /// Creates a store under test.
 pub type Factory = fn() -> BoxFuture<'static, Subject>;
 
-/// The condition for stores without external requirements.
+/// The default condition of `conformance!`: the tests of a store without external requirements always run.
 pub fn always() -> bool {
     true
 }
@@ -58,7 +58,6 @@ macro_rules! conformance {
             a_missing_object_is_not_found,
             an_object_is_invisible_before_its_commit,
             an_interrupted_body_leaves_nothing,
-            a_wrong_body_is_refused_and_leaves_nothing,
             a_digest_mismatch_that_the_producer_reports_is_a_refusal,
             a_dropped_put_leaves_nothing_and_releases_the_key,
             a_committed_temp_file_is_read_back,
@@ -140,10 +139,9 @@ pub async fn both_digest_algorithms_are_supported(factory: Factory) {
         let sample = Sample::with_algorithm(Algorithm::Sha512, size, 1);
         sample.put(&*subject.store).await;
         assert!(sample.read(&*subject.store).await.unwrap() == sample.bytes);
-        let found = listed(&*subject.store, ListingScope::Algorithm(Algorithm::Sha512)).await;
+        let found = listed(&*subject.store, ListingScope::Digest(sample.key.digest)).await;
         assert!(found.iter().any(|object| object.key == sample.key));
     }
-    assert_eq!(listed(&*subject.store, ListingScope::Algorithm(Algorithm::Sha256)).await, []);
 }
 
 /// Reads return exactly the requested range, wherever its ends are.
@@ -252,7 +250,7 @@ pub async fn an_object_is_invisible_before_its_commit(factory: Factory) {
         let stream = sample.stream();
         let body_gate = gate.clone();
         let end = futures::stream::once(async move { body_gate.pass().await }).filter_map(|()| async { None });
-        let body = PutBody::unchecked(stream.chain(end).boxed());
+        let body = PutBody::verified(stream.chain(end).boxed());
         let store = Arc::clone(&subject.store);
         let key = sample.key;
         let put = tokio::spawn(async move { store.put(&key, body).await });
@@ -277,29 +275,7 @@ pub async fn an_interrupted_body_leaves_nothing(factory: Factory) {
     assert_eq!(listed(&*subject.store, ListingScope::All).await, []);
 }
 
-/// Bodies that are too long, too short, or differ in one bit are refused.
-pub async fn a_wrong_body_is_refused_and_leaves_nothing(factory: Factory) {
-    let subject = factory().await;
-    for size in [0, 100, CHUNK + 100] {
-        let sample = Sample::new(size, size as u64);
-        let mut longer = sample.bytes.to_vec();
-        longer.push(0);
-        let mut wrong = vec![longer.clone(), sample.bytes[..size.saturating_sub(1)].to_vec(), longer.clone()];
-        wrong[2].pop();
-        if let Some(last) = wrong[2].last_mut() {
-            *last ^= 1;
-        }
-        for bytes in wrong.into_iter().filter(|bytes| *bytes != sample.bytes) {
-            let body = PutBody::from_bytes(bytes.into());
-            let error = subject.store.put(&sample.key, body).await.unwrap_err();
-            assert!(matches!(error, StorageError::Rejected { source: Rejection::Digest(_), .. }), "{error:?}");
-            assert_absent(&*subject.store, &sample).await;
-        }
-    }
-    assert_eq!(listed(&*subject.store, ListingScope::All).await, []);
-}
-
-/// A digest mismatch reported by the producer is a refusal, boxed or not.
+/// A digest mismatch reported by the producer is a refusal, boxed or not, and leaves nothing.
 pub async fn a_digest_mismatch_that_the_producer_reports_is_a_refusal(factory: Factory) {
     let subject = factory().await;
     let sample = Sample::new(CHUNK + 1, 1);
@@ -314,7 +290,7 @@ pub async fn a_digest_mismatch_that_the_producer_reports_is_a_refusal(factory: F
     }
 }
 
-/// The clean-up ends soon after the drop. A new put of the same key waits for it.
+/// A dropped put leaves nothing: its clean-up ends soon after the drop, and a new put of the same key waits for it.
 pub async fn a_dropped_put_leaves_nothing_and_releases_the_key(factory: Factory) {
     let subject = factory().await;
     for sent in [0, 100, (1 << 20) + 1, 2 * CHUNK] {
@@ -326,7 +302,7 @@ pub async fn a_dropped_put_leaves_nothing_and_releases_the_key(factory: Factory)
             body_gate.pass().await;
             Err("never reached".into())
         });
-        let put = subject.store.put(&sample.key, PutBody::unchecked(part.stream().chain(end).boxed()));
+        let put = subject.store.put(&sample.key, PutBody::verified(part.stream().chain(end).boxed()));
         tokio::select! {
             _ = put => panic!("the body has not ended"),
             () = gate.arrival() => {}
@@ -396,7 +372,7 @@ pub async fn objects_with_different_tokens_are_independent(factory: Factory) {
     }
 }
 
-/// The same content can be stored again under the same key.
+/// A second put of the same content under the same key succeeds.
 pub async fn a_repeated_put_succeeds(factory: Factory) {
     let subject = factory().await;
     for size in [100, CHUNK + 100] {
@@ -407,7 +383,7 @@ pub async fn a_repeated_put_succeeds(factory: Factory) {
     }
 }
 
-/// Also removes the object from memory, and its checksums.
+/// A delete removes the object, its checksums and its cached chunks, and may be repeated.
 pub async fn delete_removes_and_is_idempotent(factory: Factory) {
     let subject = factory().await;
     for size in [100, 2 * CHUNK + 100] {
@@ -454,8 +430,6 @@ pub async fn listings_contain_the_stored_objects(factory: Factory) {
         all.iter().filter(|object| object.part == PutPart::Checksums).map(|object| object.key).collect();
     assert_eq!(checksums, [large.key]);
     assert_eq!(objects(all), expected(&[empty, first, second, large, &other]));
-    let of_algorithm = listed(&*subject.store, ListingScope::Algorithm(Algorithm::Sha256)).await;
-    assert_eq!(objects(of_algorithm), expected(&[empty, first, second, large]));
     let of_digest = listed(&*subject.store, ListingScope::Digest(first.key.digest)).await;
     assert_eq!(objects(of_digest), expected(&[first, second]));
     let of_large = listed(&*subject.store, ListingScope::Digest(large.key.digest)).await;

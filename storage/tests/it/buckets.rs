@@ -105,7 +105,7 @@ pub(crate) fn s3() -> BoxFuture<'static, Subject> {
     subject(s3_cloud, 0).boxed()
 }
 
-/// The same stack as in production.
+/// The stack of stores that production uses.
 pub(crate) fn s3_stack() -> BoxFuture<'static, Subject> {
     subject(s3_cloud, 64 * MIB).boxed()
 }

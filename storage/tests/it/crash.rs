@@ -103,7 +103,7 @@ async fn child() {
         std::future::pending::<()>().await;
         Err("never".into())
     });
-    tier.put(&sample.key, PutBody::unchecked(sample.stream().chain(end).boxed())).await.unwrap();
+    tier.put(&sample.key, PutBody::verified(sample.stream().chain(end).boxed())).await.unwrap();
 }
 
 #[tokio::test]
@@ -155,7 +155,7 @@ async fn a_dropped_put_leaves_no_file() {
     let tier = tier_at(dir.path()).await;
     let sample = Sample::new(LARGE, 1);
     let never = futures::stream::pending();
-    let mut put = tier.put(&sample.key, PutBody::unchecked(sample.stream().chain(never).boxed()));
+    let mut put = tier.put(&sample.key, PutBody::verified(sample.stream().chain(never).boxed()));
     while names(dir.path()).is_empty() {
         assert!(futures::poll!(&mut put).is_pending());
         tokio::task::yield_now().await;

@@ -19,7 +19,7 @@ async fn objects_of_more_than_ten_thousand_smallest_parts_are_stored() {
     let bucket = FaultyStore::in_memory_bucket();
     let options = Options { part_bytes: PART, ..Options::cloud(64, MIB) };
     let tier = ObjectTier::open(Arc::clone(&bucket) as _, Some(bucket), &checksum_keys(), options).await.unwrap();
-    let store = stack(tier, &Config::local("unused"), &meter()).await;
+    let store = stack(tier, &Config::local("unused"), &meter()).await.store;
     for (length, is_stated) in [(80_001, true), (5_000_000, true), (524_288, false)] {
         let sample = Sample::new(length, 1);
         let stored = store.put(&sample.key, sample.body().with_size(is_stated.then_some(sample.size()))).await;

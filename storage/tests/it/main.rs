@@ -14,7 +14,6 @@ mod leftovers;
 mod memory_tier;
 mod metrics;
 mod outage;
-mod parallel_ranges;
 mod segments;
 mod slow_readers;
 mod stores;

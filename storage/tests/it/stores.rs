@@ -10,7 +10,6 @@ use object_store::memory::InMemory;
 use opentelemetry::metrics::{Meter, MeterProvider as _, NoopMeterProvider};
 use roadstead_storage::blob::BlobStore;
 use roadstead_storage::config::Config;
-use roadstead_storage::digest_check::VerifiedStore;
 use roadstead_storage::memory_tier::{Memory, TieredStore};
 use roadstead_storage::object::{ObjectTier, Options};
 use roadstead_storage::open;
@@ -63,7 +62,7 @@ pub(crate) fn local() -> BoxFuture<'static, Subject> {
     async {
         let dir = TempDir::new().unwrap();
         let tier = tier_at(dir.path()).await;
-        Subject { store: Arc::new(VerifiedStore::new(Arc::new(tier))), resources: Box::new(dir) }
+        Subject { store: Arc::new(tier), resources: Box::new(dir) }
     }
     .boxed()
 }
@@ -71,12 +70,12 @@ pub(crate) fn local() -> BoxFuture<'static, Subject> {
 pub(crate) fn uploads_by_id() -> BoxFuture<'static, Subject> {
     async {
         let (_, tier) = tier_over_bucket().await;
-        Subject { store: Arc::new(VerifiedStore::new(Arc::new(tier))), resources: Box::new(()) }
+        Subject { store: Arc::new(tier), resources: Box::new(()) }
     }
     .boxed()
 }
 
-/// The same stack as in production.
+/// The stack of stores that production uses.
 pub(crate) fn whole_stack() -> BoxFuture<'static, Subject> {
     async {
         let dir = TempDir::new().unwrap();
@@ -100,8 +99,7 @@ pub(crate) fn stack_without_memory() -> BoxFuture<'static, Subject> {
 pub(crate) fn starved_stack() -> BoxFuture<'static, Subject> {
     async {
         let tier = tier_over(Arc::new(InMemory::new())).await;
-        let verified = Arc::new(VerifiedStore::new(Arc::new(tier)));
-        Subject { store: tiered(verified, 0, MIB / 4), resources: Box::new(()) }
+        Subject { store: tiered(Arc::new(tier), 0, MIB / 4), resources: Box::new(()) }
     }
     .boxed()
 }
@@ -109,6 +107,6 @@ pub(crate) fn starved_stack() -> BoxFuture<'static, Subject> {
 /// The whole stack over an object store with injected faults.
 pub(crate) async fn faulty_stack() -> (Arc<FaultyStore>, Arc<dyn BlobStore>) {
     let faulty = FaultyStore::in_memory();
-    let store = faulty.stack(&Config { memory_bytes: 64 * MIB, ..Config::local("unused") }, &meter()).await;
+    let store = faulty.stack(&Config { memory_bytes: 64 * MIB, ..Config::local("unused") }, &meter()).await.store;
     (faulty, store)
 }

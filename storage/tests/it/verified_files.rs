@@ -14,6 +14,7 @@ use opentelemetry_sdk::metrics::SdkMeterProvider;
 use prometheus::Registry;
 use roadstead_storage::blob::BlobStore;
 use roadstead_storage::config::{Config, DiskConfig};
+use roadstead_storage::open::Opened;
 use roadstead_storage::testing::sample::{Sample, checksum_keys};
 use tempfile::TempDir;
 
@@ -43,9 +44,9 @@ impl World {
         let (registry, provider) = scraped_provider();
         let meter = provider.meter("roadstead");
         let mut config = Config { memory_bytes: 0, min_free_bytes: 0, ..Config::local(folder.path()) };
-        let (store, files) = if place == Place::Directory {
+        let (Opened { store, disk, .. }, files) = if place == Place::Directory {
             let opened = roadstead_storage::open(&config, &checksum_keys(), &meter).await.unwrap();
-            (opened.store, folder.path().join("sha256"))
+            (opened, folder.path().join("sha256"))
         } else {
             config.disk = Some(DiskConfig { path: folder.path().into(), max_bytes: None });
             let bucket = tier_over(Arc::new(InMemory::new())).await;
@@ -55,7 +56,7 @@ impl World {
         sample.put(&*store).await;
         let mut world = Self { store, sample, file: PathBuf::new(), registry, _provider: provider, _folder: folder };
         world.chunks_from_file().await;
-        if let Some(disk) = world.store.disk_tier() {
+        if let Some(disk) = disk {
             disk.settled().await;
         }
         let paths = fs::read_dir(files).unwrap().map(|entry| entry.unwrap().path());

@@ -119,14 +119,8 @@ async function story({ newPage, inspect, step }) {
     await inspect(page, "overview-well");
   });
 
-  await step("a pull appears on the open live page", async () => {
-    await Promise.all([page.waitForResponse(/live\/events/), click("Live")]);
-    pulls(1, "library/alpine:3.20");
-    await page.getByRole("link", { name: "alpine:3.20" }).first().waitFor();
-    await inspect(page, "live");
-  });
-
   await step("the search finds the image while its name is typed", async () => {
+    pulls(1, "library/alpine:3.20");
     await page.keyboard.press("Control+k");
     await page.keyboard.type("alpi");
     await page.locator("#hits").getByRole("link", { name: "alpine" }).first().waitFor();

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use roadstead_loadtest::image::{Blob, Image};
-use roadstead_loadtest::registry::{Config, Effect, Fault, Kind};
+use roadstead_synthetic::image::{Blob, Image};
+use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
 use roadstead_testkit::{Roadstead, Sandbox, Signal, eventually, files};
 
 use crate::support::{GATEWAY, PREFIX, in_short_and_long, pull_blob, upstream_with};

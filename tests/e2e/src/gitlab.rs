@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::get;
 use axum::{Json, Router};
-use roadstead_loadtest::registry::Kind;
+use roadstead_synthetic::registry::Kind;
 use roadstead_testkit::cluster::ADMIN_TOKEN;
 use roadstead_testkit::{Sandbox, eventually, repository};
 use serde_json::{Value, json};

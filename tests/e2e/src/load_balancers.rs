@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::Config;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::Config;
 use roadstead_testkit::bucket::{self, ACCESS_KEY, SECRET_KEY};
 use roadstead_testkit::network::{add_host, add_switch};
 use roadstead_testkit::{Roadstead, Sandbox, cluster, documentation, files};

@@ -3,8 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Bandwidth, Config, Fault, Upstream};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Bandwidth, Config, Fault, Upstream};
 use roadstead_testkit::cluster::{self, ADMIN_TOKEN};
 use roadstead_testkit::network::{add_host, add_switch, ip};
 use roadstead_testkit::{Process, Roadstead, Sandbox, documentation, repository};

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::time::{Duration, Instant};
 
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Config, Fault, Upstream};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Config, Fault, Upstream};
 use roadstead_testkit::bucket::{self, ACCESS_KEY, SECRET_KEY};
 use roadstead_testkit::cluster::{ADMIN_TOKEN, Cluster, NodeProcess};
 use roadstead_testkit::documentation::{assert_generated, is_update, row};

@@ -1,8 +1,8 @@
 //! The storage suite and `roadstead serve` over real object stores: s3s-fs checks signatures, moto creates atomically, and Azurite is
 //! Microsoft's own. A proxy presents moto as Google Cloud Storage.
 
-use roadstead_loadtest::image::{Blob, Image};
-use roadstead_loadtest::registry::{Bandwidth, Config, Upstream};
+use roadstead_synthetic::image::{Blob, Image};
+use roadstead_synthetic::registry::{Bandwidth, Config, Upstream};
 use roadstead_testkit::bucket::{self, ACCESS_KEY, SECRET_KEY};
 use roadstead_testkit::{Process, Roadstead, Sandbox, cargo, eventually, files, http_client, repository, run};
 use serde_json::json;

@@ -7,15 +7,14 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use roadstead_base::metadata::GrpcMeta;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::Change;
+use roadstead_metadata::GrpcMeta;
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::records::statistics::{Counts, HalfHour, Series, StatisticsRow};
 use roadstead_proto::time::Timestamp;
 use roadstead_rpc::Dialer;
+use roadstead_synthetic::image::Image;
 use roadstead_testkit::cluster::{self, ADMIN_TOKEN, NODE};
 use roadstead_testkit::{Sandbox, repository};
 
@@ -50,7 +49,7 @@ async fn the_pages_after_a_simulated_week() {
     let sandbox = Sandbox::new();
     let upstreams = public_registries::start(&sandbox).await;
     // The fleet has an account without a pull limit.
-    upstreams[0].change(Change { rates: Some(Vec::new()), ..Change::default() }).await.unwrap();
+    upstreams[0].remove_rate_limit();
     let _node = cluster::start_node(&sandbox);
     let options = format!(
         "--listen 127.0.0.1:8080 --admin-listen 127.0.0.1:0 --upstream-ca ../{CA_FILE} --storage-budget 2GB \
@@ -64,7 +63,7 @@ async fn the_pages_after_a_simulated_week() {
     for (seed, (host, repository, tag, megabytes, _)) in (100..).zip(IMAGES) {
         let image = Image::builder(seed).layers(&[megabytes * 700_000, megabytes * 300_000]).build();
         upstreams[host].push(repository, tag, &image);
-        sandbox.run(&format!("roadstead cache warm {}/{repository}:{tag}", HOSTS[host]));
+        sandbox.run(&format!("roadstead image warm {}/{repository}:{tag}", HOSTS[host]));
     }
 
     let now = SystemClock.now();

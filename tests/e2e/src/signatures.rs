@@ -49,7 +49,7 @@ async fn pulled_and_warmed_images_are_verified_after_a_restart_without_the_upstr
         }
         pull(&pulled);
         sandbox.run(&verify(&pulled));
-        sandbox.run(&format!("roadstead cache warm --url http://{GATEWAY} --token-file {ADMIN_TOKEN_FILE} --platform linux/amd64 {warmed}"));
+        sandbox.run(&format!("roadstead image warm --url http://{GATEWAY} --token-file {ADMIN_TOKEN_FILE} --platform linux/amd64 {warmed}"));
         signed.extend([pulled, warmed, format!("{format}/warmed@{}", digest(&platform))]);
     }
     unsigned_is_pulled_and_not_verified();

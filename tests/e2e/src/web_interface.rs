@@ -1,6 +1,6 @@
 //! The web interface in headless Chromium, with real clients. The scripts in `browser` have the steps, and check each page with axe.
 
-use roadstead_loadtest::registry::Recipe;
+use roadstead_synthetic::registry::Recipe;
 use roadstead_testkit::{POLL_INTERVAL, Roadstead, Sandbox, repository};
 
 use crate::support::engines::start_docker;

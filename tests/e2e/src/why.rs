@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Auth, Bandwidth, Config, Credentials, Effect, Fault, Kind, TokenAuth, Upstream};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{
+    Auth, Bandwidth, Config, Credentials, Effect, Fault, Kind, RateLimit, TokenAuth, Upstream,
+};
 use roadstead_testkit::cluster::{self, ADMIN_TOKEN};
 use roadstead_testkit::{Ended, Process, Roadstead, Sandbox, eventually};
-use serde_json::json;
 
 use crate::support::engines::start_docker;
 
@@ -48,14 +49,14 @@ async fn causes_at_the_upstream_and_in_the_configuration_are_found() {
         auth: Auth::Token(TokenAuth { credentials, anonymous: false, ..TokenAuth::default() }),
         ..Config::default()
     };
-    let used_up = serde_json::from_value(json!({ "anonymous": 100, "spent": 100, "retry_after": true })).unwrap();
+    let used_up = RateLimit { anonymous: 100, spent: 100, retry_after: true, ..RateLimit::default() };
     world.sandbox.write("password", "wrong");
     let mut cases = Vec::new();
     for (name, config, options, cause) in [
         ("birch", Config::default(), "", "upstream_unavailable"),
         ("cedar", private, "--username robot --password-file password --no-test", "upstream_credentials"),
         ("elm", Config::default(), "--rule 'deny elm/app'", "rule"),
-        ("fir", Config { rates: vec![used_up], ..Config::default() }, "", "rate_limit"),
+        ("fir", Config { rate_limit: Some(used_up), ..Config::default() }, "", "rate_limit"),
         ("hazel", with_fault(Fault::new(Effect::Corrupt { at: 500_000 }).on(Kind::BlobGet)), "", "damaged_content"),
         ("larch", Config::default(), "", "not_found"),
     ] {
@@ -209,7 +210,7 @@ impl World {
         // `explain` waits until its gateway uses the current configuration for pulls, and sends no request to the upstream.
         for (_, address) in GATEWAYS {
             self.sandbox.run(&format!(
-                "roadstead cache explain any/image:1 --registry {id} --output json --url http://{address}"
+                "roadstead image explain any/image:1 --registry {id} --output json --url http://{address}"
             ));
         }
         Case { upstream, image, name: format!("{BALANCER}/{prefix}/{name}/app:1") }

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use reqwest::Method;
-use roadstead_loadtest::content::digest_of;
+use roadstead_synthetic::content::digest_of;
 use roadstead_testkit::cluster::{self, ADMIN_TOKEN, NODE};
 use roadstead_testkit::{Process, Roadstead, Sandbox, eventually, files, http_client, wait_until};
 use serde_json::{Value, json};
@@ -240,7 +240,7 @@ impl World {
         // These two count as just used until the time of the wrong clock. docs/fixing/outages.md#clock-skew gives this remedy.
         if seconds > RETAINED_DAYS * DAY {
             self.sandbox.run(&format!(
-                "ROADSTEAD_TOKEN={ADMIN_TOKEN} roadstead cache delete app:{tag} app:latest --url https://localhost:8080 --ca server.pem"
+                "ROADSTEAD_TOKEN={ADMIN_TOKEN} roadstead image delete app:{tag} app:latest --url https://localhost:8080 --ca server.pem"
             ));
         }
     }

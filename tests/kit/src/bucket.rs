@@ -13,7 +13,8 @@ pub fn start(sandbox: &Sandbox, listen: &str) -> Process {
     start_by(sandbox.program(built("test-bucket")), sandbox, listen)
 }
 
-/// The same by a command that runs `test-bucket` in another namespace.
+/// Serves each folder in the folder `s3` as a bucket, by a command that runs `test-bucket`, for example in another
+/// network namespace. Returns once it listens.
 #[must_use = "the server ends with this value"]
 pub fn start_by(mut command: Command, sandbox: &Sandbox, listen: &str) -> Process {
     command.args(["--listen", listen, "--access-key", ACCESS_KEY, "--secret-key", SECRET_KEY]).arg(sandbox.path("s3"));

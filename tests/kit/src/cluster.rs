@@ -95,7 +95,7 @@ impl Cluster {
         self.program(&["node", "--node-id", &id.to_string(), "--data-dir", &name], "node", &name)
     }
 
-    /// The same with this address, and a free port for metrics.
+    /// The command `roadstead node`, with this listen address and a free port for metrics.
     pub fn node_command(&self, id: u64, listen: &str) -> Command {
         let mut command = self.node(id);
         command.args(["--listen", listen, "--admin-listen", FREE_PORT]);
@@ -117,7 +117,7 @@ impl Cluster {
         self.create_with(self.node_command(1, FREE_PORT))
     }
 
-    /// The same for a node with this command line.
+    /// Starts a node with this command line, and founds a cluster with it.
     pub fn create_with(&self, node: Command) -> NodeProcess {
         let first = NodeProcess::of(Process::spawn(node));
         assert!(first.process.printed_line("  roadstead cluster init").ends_with(&first.address));
@@ -134,14 +134,14 @@ impl Cluster {
         command
     }
 
-    /// The same with free ports.
+    /// The command `roadstead gateway`, on free ports and without an object store.
     pub fn gateway_without_storage(&self, name: &str, nodes: &[&str]) -> Command {
         let mut command = self.gateway_of(name, nodes);
         command.args(["--listen", FREE_PORT, "--admin-listen", FREE_PORT, "--peer-listen", FREE_PORT]);
         command
     }
 
-    /// The same with the shared directory `blobs`.
+    /// The command `roadstead gateway`, on free ports and with the shared directory `blobs` as its store.
     pub fn bare_gateway(&self, name: &str, nodes: &[&str]) -> Command {
         let mut command = self.gateway_without_storage(name, nodes);
         command.args(["--shared-directory", "blobs"]);

@@ -59,7 +59,7 @@ impl Process {
         Self::spawn_with_log(command, None)
     }
 
-    /// The same, and appends both streams to a file.
+    /// Starts the process without waiting. With `log`, its standard output and error are also appended to that file.
     pub fn spawn_with_log(mut command: Command, log: Option<&Path>) -> Self {
         let log = || log.map(|path| File::options().create(true).append(true).open(path).unwrap());
         let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
@@ -134,7 +134,7 @@ impl Process {
         self.ended_within(TIMEOUT)
     }
 
-    /// The same with another time limit.
+    /// Waits until the process has ended. Panics after `timeout`.
     #[track_caller]
     pub fn ended_within(mut self, timeout: Duration) -> Ended {
         // Both streams end with the process. Waiting for them first limits the time.

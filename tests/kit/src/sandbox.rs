@@ -126,7 +126,7 @@ impl Sandbox {
         run(&mut self.shell(line)).trim().to_owned()
     }
 
-    /// The same for a command that prints JSON.
+    /// Runs a command line that must succeed, and parses its standard output as JSON.
     #[track_caller]
     pub fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.run(line)).unwrap()
@@ -159,7 +159,7 @@ impl Sandbox {
         self.spawn(name, self.shell(&format!("exec {line}")))
     }
 
-    /// The same for a command.
+    /// Starts a command with the sandbox's variables. A failed test prints the end of its output under this name.
     pub fn spawn(&self, name: &str, mut command: Command) -> Process {
         command.envs(self.variables.lock().unwrap().iter().cloned());
         Process::spawn_with_log(command, Some(&self.path("logs").join(name)))

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use roadstead_loadtest::image::{Form, Image, Manifest};
-use roadstead_loadtest::index::Index;
+use roadstead_synthetic::image::{Form, Image, Manifest};
+use roadstead_synthetic::index::Index;
 
 #[derive(Debug)]
 pub(crate) struct Object {
@@ -34,7 +34,7 @@ impl Catalog {
         self.add_image(Image::builder(seed).base(&base).layers(&[size]).form(form).build())
     }
 
-    /// The same seed and subject give the same signature.
+    /// A signature that depends only on the seed and the subject.
     pub fn signature(&mut self, seed: u64, subject: &Manifest) -> usize {
         self.add_image(Image::artifact(seed, "application/vnd.example.signature", subject, 16))
     }

@@ -84,7 +84,8 @@ pub(crate) struct Answer {
     pub question: Question,
     /// 0 without a complete response.
     pub status: u16,
-    /// As in [`Meaning::Here`]. `None` for an error, and for bytes or headers that belong to no content.
+    /// The number of the content, or the elements of a list. `None` for an error, and for bytes or headers that belong
+    /// to no content.
     pub content: Option<Vec<usize>>,
     /// Whether it has a wrong byte or size of a blob, but nothing that waits for the digest check.
     pub is_damaged: bool,

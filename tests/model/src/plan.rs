@@ -169,7 +169,7 @@ pub(crate) enum Habit {
     HeadTag,
     /// The tag, a platform and its layers.
     Pull,
-    /// The same, but by digest once it knows one.
+    /// Pulls a platform and its layers, by digest once the client knows one, and by tag before.
     PullByDigest,
     /// The tag, a platform, and those of its blobs that the client has not received before, for whichever repository.
     PullKeepingLayers,
@@ -207,7 +207,7 @@ fn validity(random: &mut StdRng) -> Seconds {
 }
 
 impl Plan {
-    /// The same seed always gives the same plan.
+    /// Generates a plan that depends only on its arguments, so that a seed can be replayed.
     pub fn from_seed(seed: u64) -> Self {
         let random = &mut StdRng::seed_from_u64(seed);
         let upstreams = (0..UPSTREAMS).map(|number| upstream(random, number)).collect();

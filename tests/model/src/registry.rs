@@ -6,8 +6,8 @@ use std::ops::Range;
 
 use http::request::Parts;
 use http::{HeaderMap, Method};
-use roadstead_loadtest::image::Manifest;
-use roadstead_loadtest::registry::{
+use roadstead_synthetic::image::Manifest;
+use roadstead_synthetic::registry::{
     Auth, Bandwidth, Config, Credentials, Effect, Fault as Injected, Kind, Redirect, Server, StreamedResponse,
     TokenAuth, TokenRefusal,
 };

@@ -58,7 +58,8 @@ pub(crate) struct RuledPull {
     pub team: &'static str,
     pub repository: Repository,
     pub digest: Option<usize>,
-    /// Also of its platform and layer, under the same name.
+    /// The outcome of the whole pull, including the platform's manifest and the layer, which are requested under the
+    /// same name.
     pub outcome: Outcome,
     pub has_warning: bool,
     pub is_in_outage: bool,

@@ -200,7 +200,7 @@ impl<C: Cluster> Operator<'_, C> {
         self.call("PATCH", &format!("v1/upstreams/{id}"), fields).await.map(|_| true)
     }
 
-    /// Deletes a tag as `roadstead cache delete` does: if the list of entries or that of reserved tags shows it.
+    /// Deletes a tag as `roadstead image delete` does: if the list of entries or that of reserved tags shows it.
     async fn delete_entry(&mut self, upstream: &Value, (repository, tag): Name) -> io::Result<()> {
         for reserved in [false, true] {
             let query = format!("search={repository}/manifests/v{tag}&reserved={reserved}");

@@ -4,7 +4,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use http::request::Parts;
-use roadstead_loadtest::registry::StreamedResponse;
+use roadstead_synthetic::registry::StreamedResponse;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::catalog::Catalog;

@@ -1,6 +1,6 @@
 //! The images of a run.
 
-use roadstead_loadtest::image::Image;
+use roadstead_synthetic::image::Image;
 
 use crate::draw::Draw;
 

@@ -170,7 +170,9 @@ impl History {
     /// A hash of all events. Equal histories have equal hashes.
     pub(crate) fn hash(&self) -> String {
         let mut hash = Sha256::new();
-        self.0.lock().iter().for_each(|event| hash.update(format!("{event}\n")));
+        for event in self.0.lock().iter() {
+            hash.update(format!("{event}\n"));
+        }
         encode_hex(&hash.finalize()[..8])
     }
 }

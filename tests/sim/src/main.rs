@@ -114,7 +114,9 @@ fn run_one(run_args: &RunArgs) -> ExitCode {
         let text: String = events.iter().map(|event| format!("{event}\n")).collect();
         std::fs::write(path, text).expect("cannot write the history");
     }
-    violations.iter().for_each(|violation| println!("violated {violation}"));
+    for violation in violations.iter() {
+        println!("violated {violation}");
+    }
     let (traced, lines) = trace.map(|trace| trace.end()).unwrap_or_default();
     println!(
         "hash {} trace {traced} events {} lines {lines} lasted {:.1}",
@@ -140,7 +142,9 @@ fn run_promises(run_args: &RunArgs, trace: Option<trace::Trace>) -> ExitCode {
         std::fs::write(path, &text).expect("cannot write the history");
     }
     let violations = roadstead_model::judge(&history, promises::TOLERANCE);
-    violations.iter().for_each(|violation| println!("violated {violation}"));
+    for violation in violations.iter() {
+        println!("violated {violation}");
+    }
     let (traced, lines) = trace.map(|trace| trace.end()).unwrap_or_default();
     let hash = roadstead_proto::image::digest::Digest::sha256(text.as_bytes()).hex();
     println!("hash {hash:.16} trace {traced} answers {} lines {lines}", history.answers());

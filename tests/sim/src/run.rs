@@ -152,13 +152,17 @@ impl Run<'_> {
         match self.world.sabotage {
             Some(Sabotage::LostWrites) => {
                 let nodes = 1..=self.scenario.nodes;
-                nodes.clone().for_each(|id| self.apply(&Action::Crash(Target::Node(id))));
+                for id in nodes.clone() {
+                    self.apply(&Action::Crash(Target::Node(id)));
+                }
                 for id in nodes {
                     copy_files(Path::new(&earlier_copy(id)), Path::new(&node_name(id)))?;
                 }
             }
             Some(Sabotage::NoRestart) => {
-                (1..=self.scenario.gateways).for_each(|number| self.apply(&Action::Crash(Target::Gateway(number))));
+                for number in 1..=self.scenario.gateways {
+                    self.apply(&Action::Crash(Target::Gateway(number)));
+                }
                 let world = self.world.clone();
                 self.sim.client("puller-late", puller::run(world, 1, vec![0], Duration::ZERO));
                 self.down.clear();

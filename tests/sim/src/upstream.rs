@@ -9,9 +9,9 @@ use http::request::Parts;
 use http::{Method, Request};
 use parking_lot::Mutex;
 use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, HttpExchange, HttpRequest, HttpResponse};
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Config, Effect, Fault, Server, StreamedResponse};
 use roadstead_proto::configuration::upstream::UpstreamUrl;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Config, Effect, Fault, Server, StreamedResponse};
 
 use crate::content::REPOSITORY;
 use crate::draw::Draw;

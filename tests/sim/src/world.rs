@@ -6,9 +6,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use roadstead_loadtest::image::Image;
 use roadstead_node::testing::power::Power;
 use roadstead_storage::testing::faulty::FaultyStore;
+use roadstead_synthetic::image::Image;
 
 use crate::clock::SkewedClock;
 use crate::draw::Draw;

@@ -33,7 +33,7 @@ macro_rules! e2e {
     };
 }
 
-/// The same with more work and a release build.
+/// Runs the end-to-end tests that a filterset selects, with more work and a release build.
 macro_rules! long_e2e {
     ($filter:literal) => {
         concat!("ROADSTEAD_TEST_LONG=1 ", e2e!($filter), " --release --profile long")
@@ -59,7 +59,7 @@ pub const JOBS: &[Job] = &[
         "cargo clippy --workspace --test e2e --locked -- -D warnings",
     ]),
     job("documentation", Gate, "the documentation of the program's crates, and that they compile without the features that tests add", &[
-        "RUSTDOCFLAGS='-D warnings' cargo doc --no-deps --locked --workspace --exclude=roadstead-{e2e,loadtest,model,proto-generate,sim,testkit}",
+        "RUSTDOCFLAGS='-D warnings' cargo doc --no-deps --locked --workspace --exclude=roadstead-{e2e,loadtest,model,proto-generate,sim,synthetic,testkit}",
         "cargo check --locked",
     ]),
     job("tests", Gate, "the tests that need nothing but cargo", &["cargo test --workspace --locked \"$@\""]),
@@ -68,14 +68,14 @@ pub const JOBS: &[Job] = &[
          or test(/trials::(handover|quorum|leader)::|herd::concurrent|leader_is_partitioned/)"
     )]),
 
-    job("cluster", Guards(&["node/", "proto/rpc/", "gateway/base/src/metadata/", "gateway/cache/src/", "tests/e2e/src/cluster/", "tests/sim/"]),
+    job("cluster", Guards(&["node/", "proto/rpc/", "gateway/metadata/", "gateway/cache/src/", "gateway/upkeep/", "tests/e2e/src/cluster/", "tests/sim/"]),
         "all trials of a cluster, and simulated partitions", &[
         TOOLS,
         BUILD,
         r#""$TARGET/debug/roadstead-sim" --seeds 0..1 --scenarios smoke,partition"#,
         e2e!("test(/^cluster::/)"),
     ]),
-    job("model", Guards(&["gateway/access/", "gateway/cache/", "gateway/src/pull/", "gateway/upstream/", "node/state/", "tests/model/", "tests/sim/", "tests/e2e/src/random_histories.rs"]),
+    job("model", Guards(&["gateway/access/", "gateway/cache/", "gateway/src/pull/", "gateway/upkeep/", "gateway/upstream/", "node/state/", "tests/model/", "tests/sim/", "tests/e2e/src/random_histories.rs"]),
         "the model of the promises, simulated and against real processes", &[
         TOOLS,
         BUILD,
@@ -86,7 +86,7 @@ pub const JOBS: &[Job] = &[
         "podman and buildah, which pull with the library of skopeo", &[TOOLS, BUILD, e2e!("test(/podman_gets|buildah/)")]),
     job("object-stores", Guards(&["Cargo.lock", "storage/", "cli/src/settings/storage", "tests/e2e/src/object_stores.rs", "tests/e2e/gcs_proxy.py"]),
         "the storage suite over S3, and emulators of the clouds", &[".ci/tools e2e emulators", BUILD, e2e!("test(/^object_stores::.*(emulated|minio|storage_suite)/)")]),
-    job("certificates", Guards(&["Cargo.lock", "proto/https/", "gateway/upstream/", "tests/e2e/src/unusual_registries/", "tests/e2e/tls_server.py"]),
+    job("certificates", Guards(&["Cargo.lock", "clients/https/", "gateway/upstream/", "tests/e2e/src/unusual_registries/", "tests/e2e/tls_server.py"]),
         "registries with unusual certificates and responses", &[TOOLS, BUILD, e2e!("test(/^unusual_registries::/) and not test(emulated)")]),
     job("clouds", Guards(&["Cargo.lock", "gateway/upstream/", "tests/e2e/src/unusual_registries/clouds.rs", "tests/e2e/clouds.py"]),
         "registries of clouds, whose passwords expire", &[".ci/tools e2e emulators", BUILD, e2e!("test(::clouds::)")]),

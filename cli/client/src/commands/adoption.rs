@@ -1,4 +1,4 @@
-//! `roadstead adoption`.
+//! `roadstead adoption`: reports the share of pulls that use hardened images, by week, team and image.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -6,11 +6,12 @@ use std::fmt::Write as _;
 use roadstead_api::{Adoption, AdoptionCounts, AdoptionQuery, Effect, FullRegistry, GroupName, ReplaceableImage, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::aligned;
+use roadstead_proto::text::{count, counted, percent};
 
 use crate::error::ClientError;
 use crate::find::number;
 use crate::names::Names;
-use crate::output::{CommandOutput, cell, optional, time};
+use crate::output::{CommandOutput, INCOMPLETE, cell, image, optional, table, time};
 
 pub(crate) const LONG_ABOUT: &str = "\
 Show how many pulls use hardened images, and which teams and images are left.
@@ -18,8 +19,6 @@ Show how many pulls use hardened images, and which teams and images are left.
 Pulls from an upstream count as hardened after `roadstead upstream update UPSTREAM --hardened`. Another image could be replaced if
 that upstream has a repository of the same name with a tag of the same or a newer version, or if `--counterparts` names one.
 Refused requests for such an image count too, because a client with a mirror then gets it elsewhere.";
-
-pub(super) const INCOMPLETE: &str = "A limit has cut the usage data, so the numbers are too low.\n";
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
@@ -45,7 +44,7 @@ pub async fn run(api: &Api, flags: Flags) -> Result<CommandOutput, ClientError> 
     let group_id = flags.group.as_deref().map(GroupName::from);
     let query = AdoptionQuery { weeks: Some(flags.weeks.into()), group_id, registry_id, format: None };
     let adoption = api.call("show the adoption of hardened images", v1::SHOW_ADOPTION.fields(&query)).await?;
-    let names = Names::of_groups(api).await?.with_registries(api).await?.with_upstreams(api).await?;
+    let names = Names::load(api).await?;
     Ok(CommandOutput::new(adoption_text(&adoption, &names, flags.limit), adoption.into_json()))
 }
 
@@ -74,7 +73,9 @@ fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
     let images = adoption.images.iter().map(|one| {
         let counterpart = &one.counterpart;
         let mut teams: Vec<String> = one.teams.iter().take(3).map(cell).collect();
-        teams.extend((one.teams.len() > 3).then(|| format!("and {} more", one.teams.len() - 3)));
+        if one.teams.len() > 3 {
+            teams.push(format!("and {} more", one.teams.len() - 3));
+        }
         vec![
             in_registry(image(&one.image, one.tag.as_deref()), one.registry_id),
             format!(
@@ -83,8 +84,8 @@ fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
                 names.upstream(counterpart.upstream_id),
                 if counterpart.is_newer { " (newer)" } else { "" },
             ),
-            grouped_digits(one.pulls),
-            grouped_digits(one.refused),
+            count(one.pulls),
+            count(one.refused),
             time(&one.last_pulled_at),
             teams.join(", "),
             rules(one),
@@ -93,7 +94,8 @@ fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
     text + &table(&["IMAGE", "COUNTERPART", "PULLS", "REFUSED", "LAST", "TEAMS", "RULE"], images, limit)
 }
 
-/// What rules do to the image, and for which teams unless it is the same for all.
+/// Summarises what the registry's rules do with pulls of this image, such as `warn` or `deny`. If that differs between
+/// teams, adds how many teams get each effect.
 fn rules(image: &ReplaceableImage) -> String {
     let mut teams = BTreeMap::<Option<String>, BTreeSet<&str>>::new();
     for one in &image.principals {
@@ -145,54 +147,14 @@ fn summary(adoption: &Adoption) -> String {
     text
 }
 
-/// A paragraph with the first lines. Empty if there are none.
-pub(super) fn table(head: &[&str], lines: impl ExactSizeIterator<Item = Vec<String>>, limit: usize) -> String {
-    let count = lines.len();
-    match count {
-        0 => String::new(),
-        _ if count <= limit => format!("\n{}", aligned(head, lines)),
-        _ => format!("\n{}`--limit {count}` lists all.\n", aligned(head, lines.take(limit))),
-    }
-}
-
 fn shares(name: String, counts: AdoptionCounts) -> Vec<String> {
     let AdoptionCounts { pulls, hardened_pulls, replaceable_pulls } = counts;
-    vec![name, grouped_digits(pulls), percent(hardened_pulls, pulls), percent(replaceable_pulls, pulls)]
-}
-
-pub(super) fn image(repository: &str, tag: Option<&str>) -> String {
-    cell(tag.map_or_else(|| format!("{repository} (by digest)"), |tag| format!("{repository}:{tag}")))
-}
-
-/// Rounded, but 0 % and 100 % only if they are exact.
-pub(super) fn percent(part: u64, whole: u64) -> String {
-    if whole == 0 {
-        return "-".to_owned();
-    }
-    let rounded = (u128::from(part) * 100 + u128::from(whole) / 2) / u128::from(whole);
-    format!("{} %", if part == 0 || part == whole { rounded } else { rounded.clamp(1, 99) })
-}
-
-pub(super) fn counted(number: u64, noun: &str) -> String {
-    format!("{} {noun}{}", grouped_digits(number), if number == 1 { "" } else { "s" })
-}
-
-pub(super) fn grouped_digits(number: u64) -> String {
-    indicatif::HumanCount(number).to_string()
+    vec![name, count(pulls), percent(hardened_pulls, pulls), percent(replaceable_pulls, pulls)]
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_share_is_zero_or_all_only_if_that_is_exact() {
-        for (part, whole, expected) in
-            [(0, 0, "-"), (0, 9, "0 %"), (1, 1000, "1 %"), (2, 3, "67 %"), (999, 1000, "99 %"), (9, 9, "100 %")]
-        {
-            assert_eq!(percent(part, whole), expected);
-        }
-    }
 
     #[test]
     fn the_summary_says_what_is_missing() {

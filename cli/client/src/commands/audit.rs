@@ -1,4 +1,4 @@
-//! `roadstead audit`.
+//! `roadstead audit`: lists pulls and configuration changes from the audit log.
 
 use std::time::Duration;
 
@@ -59,14 +59,16 @@ fn what(row: &AuditRow) -> String {
         lines[0] = lines[0].replace(&by_digest, &short_image(&pull.image, &pull.reference));
     }
     lines.extend(row.details().iter().map(|detail| format!("  {}", cell(detail))));
-    lines.extend(row.is_unverified().then(|| "  The file of this record may have been changed.".to_owned()));
+    if row.is_unverified() {
+        lines.push("  The file of this record may have been changed.".to_owned());
+    }
     lines.join("\n")
 }
 
 pub async fn run(api: &Api, flags: Flags) -> Result<CommandOutput, ClientError> {
     let Flags { kind, failed, image, principal, filter, limit } = flags;
     let TrafficFilter { from, to, group_id, registry_id, upstream_id } = filter.resolve(api).await?;
-    // Every error contains the empty text.
+    // The `error` filter is a substring match, so an empty string selects all records that have an error.
     let error = failed.then(String::new);
     let query = AuditQuery { from, to, kind, registry_id, upstream_id, image, principal, group_id, error };
     let (found, unread_before) = read(api, query, limit.into()).await?;
@@ -78,9 +80,10 @@ pub async fn run(api: &Api, flags: Flags) -> Result<CommandOutput, ClientError> 
     Ok(CommandOutput::new(text, json!(records)))
 }
 
-/// The newest rows, and the time before which there may be more.
+/// Reads the newest `limit` rows of the audit log. If older records may exist, also returns the time to pass as `--to`
+/// in order to read them.
 async fn read(api: &Api, mut query: AuditQuery, limit: usize) -> Result<(Vec<AuditRow>, Option<String>), ClientError> {
-    // The end of a query is exclusive.
+    // The `to` of a query is exclusive, so including a record needs a time 1 ms after it.
     let including = |record: &Record| Some(Time::from(record.time()?.after(Duration::from_millis(1))).to_string());
     let mut records = Vec::new();
     for number in 1..=AUDIT_RECORDS_MAX / PER_PAGE_MAX {
@@ -95,7 +98,8 @@ async fn read(api: &Api, mut query: AuditQuery, limit: usize) -> Result<(Vec<Aud
         if page.next().is_none() {
             return Ok((found, page.looked_back_to().map(str::to_owned)));
         }
-        // With a fixed end, new records do not shift the pages.
+        // Later pages are requested with a fixed end time, so that records that arrive meanwhile do not shift the
+        // pages.
         query.to = query.to.or_else(|| including(records.first()?));
     }
     Ok((AuditRow::all(&records), records.last().and_then(including)))

@@ -1,4 +1,5 @@
-//! `roadstead client-config`: the configuration with which a client pulls images of Docker Hub through the server.
+//! `roadstead client-config`: prints the configuration that makes a container client, such as docker or containerd,
+//! pull Docker Hub images through this server.
 
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::exit::progress;
@@ -72,7 +73,7 @@ impl ConfiguredClient {
         ConfigurationSnippet { path, content }
     }
 
-    /// What the configuration does not contain, but may need.
+    /// Warnings and further setup steps that are not part of the printed configuration.
     fn advice(self, address: &Address, has_private_authority: bool) -> Vec<String> {
         let Address { host, url, .. } = address;
         let mut advice = Vec::new();
@@ -116,7 +117,8 @@ impl ConfiguredClient {
 }
 
 pub async fn run(api: &Api, flags: Flags) -> Result<CommandOutput, ClientError> {
-    // Without a token, no request is sent for a number.
+    // Without an API token, the server cannot be asked for the registry's path prefix. If the registry is given by ID,
+    // the prefix is derived from the ID instead.
     let address = match flags.registry.as_deref().map_or(Ok(1), str::parse) {
         Ok(number) if !api.has_token() => Address::of(api.address(), number),
         _ => Address::of_registry(api.address(), &*find::registry(api, flags.registry.as_deref()).await?),

@@ -1,4 +1,4 @@
-//! `roadstead export`.
+//! `roadstead export`: prints the server's configuration as a file for `roadstead apply`, or as Terraform code.
 
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::shown;

@@ -1,4 +1,5 @@
-//! `roadstead group`.
+//! `roadstead group`: lists, creates and deletes groups. A group is a team with its own registries, upstreams and
+//! tokens.
 
 use roadstead_api::{FullRegistry, Group, RegistryFields, Role, v1, v4};
 use roadstead_cli_common::api::{Api, ApiError, Received};
@@ -81,7 +82,7 @@ async fn create(api: &Api, path: &str, registry: Option<String>) -> Result<Comma
     Ok(CommandOutput::one(&COLUMNS, group).and(&next))
 }
 
-/// The group with this path or number, if the token can see it.
+/// Finds a group by its path or ID. `None` if it does not exist or the caller cannot see it.
 async fn find(api: &Api, action: &str, name: &str) -> Result<Option<Received<Group>>, ApiError> {
     let all = api.list(action, v1::LIST_GROUPS).await?;
     let index = all.iter().position(|group| group.path == name || name.parse() == Ok(group.id));

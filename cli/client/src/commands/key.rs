@@ -1,4 +1,4 @@
-//! `roadstead key`: the keys that encrypt secrets, and those that sign tokens.
+//! `roadstead key`: manages the keys that encrypt stored passwords, and the keys that sign registry tokens.
 
 use roadstead_api::{Resealed, SigningKey, v1};
 use roadstead_cli_common::api::Api;
@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::error::ClientError;
 use crate::output::{Column, CommandOutput, cell, time, time_or, yes_or_no};
 
-/// A secret key is a key for AES-256.
+/// Length of the key that encrypts stored passwords, which is an AES-256 key.
 const SECRET_KEY_BYTES: usize = 32;
 
 #[derive(Debug, clap::Subcommand)]

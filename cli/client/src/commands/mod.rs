@@ -1,4 +1,5 @@
-//! One module for each command, named as it is typed. The other ways to sign in are below `login`.
+//! The management commands. Each has a module of the same name, except that `logout`, `ui` and the docker credential
+//! helper are in `login`.
 
 pub(crate) mod adoption;
 pub(crate) mod apply;

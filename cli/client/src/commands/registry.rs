@@ -1,4 +1,4 @@
-//! `roadstead registry`.
+//! `roadstead registry`: manages virtual registries, each of which serves several upstreams under one prefix.
 
 use roadstead_api::{FullRegistry, FullRegistryFields, GroupName, GroupQuery, RegistryFields, v1, v4};
 use roadstead_cli_common::api::{Api, Received};
@@ -7,7 +7,7 @@ use roadstead_proto::text::shell_word;
 use serde_json::json;
 
 use super::upstream::in_lookup_order;
-use crate::error::{ClientError, PlanError};
+use crate::error::{ClientError, InputError};
 use crate::find::{Identified, Named as _, find, identify};
 use crate::names::{NamedColumn, Names};
 use crate::output::{CommandOutput, cell, optional, time};
@@ -83,18 +83,6 @@ pub struct Settings {
     open_shared_upstreams: bool,
 }
 
-/// Rejects an update without any change.
-pub(crate) fn checked(command: Command) -> Result<Command, PlanError> {
-    match &command {
-        Command::Update {
-            name: None,
-            settings: Settings { description: None, anonymous_pull: None, prefix: None, official_images: None, .. },
-            ..
-        } => Err(PlanError::NoChange("registry update")),
-        _ => Ok(command),
-    }
-}
-
 pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientError> {
     Ok(match command {
         Command::List { group } => {
@@ -116,7 +104,8 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
             let registry = identify::<FullRegistry>(api, &created.id.to_string()).await?;
             let created = with_settings(api, &registry, &settings).await;
             if created.is_err() {
-                // The corrected command would find the name taken.
+                // The server refused the settings, so the new registry is deleted again. Otherwise its name would be
+                // taken when the user repeats the command.
                 drop(api.call("delete the new registry", v4::DELETE_REGISTRY.id(registry.id)).await);
             }
             let next = format!("\nNext: roadstead upstream add NAME URL --registry {}\n", shell_word(&registry.name));
@@ -127,10 +116,16 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
             let (upstreams, _) = in_lookup_order(api, registry.id()).await?;
             CommandOutput::one(&Names::of_groups(api).await?.columns(&COLUMNS), registry).and(&format!("\n{upstreams}"))
         }
+        Command::Update {
+            name: None,
+            settings: Settings { description: None, anonymous_pull: None, prefix: None, official_images: None, .. },
+            ..
+        } => return Err(InputError::NoChange("registry update").into()),
         Command::Update { registry, name, settings } => {
             let registry = identify::<FullRegistry>(api, &registry).await?;
             let fields = RegistryFields { name, description: settings.description.clone() };
-            // The name comes first, so that a command that fails has not opened the registry.
+            // A new name is sent first, in a request of its own. If the server refuses the name, the command thus fails
+            // before it has changed other settings, such as enabling anonymous pulls.
             let is_renamed = fields != RegistryFields::default();
             if is_renamed {
                 api.call(format!("change registry {registry}"), v4::UPDATE_REGISTRY.id(registry.id).fields(&fields))
@@ -161,7 +156,8 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
     })
 }
 
-/// Sets those of the given settings that `/api/v4` does not have, and returns the registry with all its API fields.
+/// Sends the registry settings that exist only in Roadstead's own API (`/api/v1`), not in the GitLab-compatible one
+/// (`/api/v4`). Returns the registry with all its fields.
 async fn with_settings(
     api: &Api,
     registry: &Identified,

@@ -1,15 +1,16 @@
-//! `roadstead rule`: the rules of a registry.
+//! `roadstead rule`: lists, adds, removes and tries out the rules with which a virtual registry warns of, replaces,
+//! refuses or delays images.
 
 use std::fmt::Write as _;
 
 use roadstead_api::{Effect, MIRRORS_GO_PAST, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::configuration::rule as domain;
+use roadstead_proto::text::{count, counted};
 
-use super::adoption::{INCOMPLETE, counted, grouped_digits, image, table};
 use crate::error::ClientError;
 use crate::find::{self, Named as _};
-use crate::output::{CommandOutput, cell, optional, time};
+use crate::output::{CommandOutput, INCOMPLETE, cell, image, optional, table, time};
 use crate::shared_upstreams::own_upstream;
 use roadstead_cli_common::text_forms::aligned;
 
@@ -34,7 +35,7 @@ except for slashes, and ** matches any characters. The most specific rule that m
 
 `roadstead upstream rules` sets the rules of an upstream, which decide whether that upstream is asked.";
 
-/// The days that a new rule is tried on.
+/// Number of past days whose pulls are checked to show what a new rule would have affected.
 const TRIAL_DAYS: u32 = 28;
 
 #[derive(Debug, clap::Subcommand)]
@@ -141,7 +142,8 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
             let query = RuleTrialQuery { rule: rule.to_string(), days: Some(days.into()) };
             let request = v1::TRY_RULE.id(upstream.id).fields(&query);
             let trial = api.call(format!("try the rule at upstream {upstream}"), request).await?;
-            // The first rule that allows refuses all other images.
+            // The result is always summarised as if the rule were `deny`. An `allow` rule on an upstream causes
+            // refusals too: once one exists, all images that match no rule are denied.
             let rule = domain::Rule { effect: domain::Effect::Deny, ..rule };
             let text = summary(&trial, &rule, false) + &accounts(&trial, limit);
             CommandOutput::new(
@@ -156,7 +158,7 @@ pub(super) async fn change(api: &Api, registry: u64, change: RuleChange) -> Resu
     Ok(api.call("change the rules", v1::CHANGE_REGISTRY_RULES.id(registry).fields(&change)).await?)
 }
 
-/// The host of a replacement, if it is none of those that a registry serves.
+/// For a `replace` rule, returns the host in the replacement image if the registry has no upstream for that host.
 fn unserved_host<'a>(rule: &'a domain::Rule, hosts: &[String]) -> Option<&'a str> {
     let (host, _) =
         rule.instead.as_ref().filter(|_| rule.effect == domain::Effect::Replace)?.as_str().split_once('/')?;
@@ -204,7 +206,7 @@ fn summary(trial: &RuleTrial, rule: &domain::Rule, is_of_registry: bool) -> Stri
 fn accounts(trial: &RuleTrial, limit: usize) -> String {
     let lines = trial.refused.iter().map(|one| {
         let name = image(&one.image, one.tag.as_deref());
-        vec![cell(&one.by.principal), name, grouped_digits(one.by.pulls), time(&one.by.last_pulled_at)]
+        vec![cell(&one.by.principal), name, count(one.by.pulls), time(&one.by.last_pulled_at)]
     });
     table(&["ACCOUNT", "IMAGE", "PULLS", "LAST"], lines, limit)
 }

@@ -1,19 +1,17 @@
-//! `roadstead status`.
-
-use std::time::Duration;
+//! `roadstead status`: shows the server's readiness, the pulls of the last day, the registries and the failing
+//! upstreams.
 
 use roadstead_api::{FullRegistry, FullUpstream, TrafficFilter, TrafficPeriod, TrafficQuery, TrafficStep, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::text::{count, counted, percent};
+use roadstead_proto::time::DAY;
 use serde_json::json;
 
-use super::adoption::{counted, grouped_digits, percent};
 use super::{registry, upstream};
 use crate::error::ClientError;
 use crate::names::{self, Names};
 use crate::output::{CommandOutput, cell, rows, size};
-
-const DAY: Duration = Duration::from_secs(24 * 3600);
 
 pub async fn run(api: &Api) -> Result<CommandOutput, ClientError> {
     let action = "show the status";
@@ -60,7 +58,7 @@ fn pulls(day: &TrafficPeriod) -> String {
         size(day.downloaded_bytes)
     );
     if day.failed_pulls > 0 || day.refused_pulls > 0 {
-        let [failed, refused] = [day.failed_pulls, day.refused_pulls].map(grouped_digits);
+        let [failed, refused] = [day.failed_pulls, day.refused_pulls].map(count);
         text += &format!("\n          {failed} failed, {refused} refused by rules: see `roadstead why`");
     }
     text

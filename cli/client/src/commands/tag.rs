@@ -1,4 +1,5 @@
-//! `roadstead tag`: the history of a tag, and the rules that pin it or release one of its digests.
+//! `roadstead tag`: shows the digests that a tag has pointed to, pins the tag to one of them, or lets clients pull a
+//! new digest before its waiting period (cooldown) ends.
 
 use roadstead_api::{Effect, Explanation, ExplanationQuery, Freshness, Rule, RuleChange, TagDigest, v1};
 use roadstead_cli_common::api::{Api, Received};
@@ -62,7 +63,7 @@ enum TagError {
     #[error("`{1}` is not the beginning of exactly one digest of {0}; see `roadstead tag history`")]
     NoDigest(String, String),
     #[error(
-        "no cooldown holds this digest of {0}; `roadstead cache warm` looks for a new one, and --team selects the rules of a team"
+        "no cooldown holds this digest of {0}; `roadstead image warm` looks for a new one, and --team selects the rules of a team"
     )]
     NotHeld(String),
     #[error("{0} is not pinned; see `roadstead rule list`")]
@@ -94,7 +95,7 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
     let done = match command {
         Command::Pin { .. } if explained.digest != digest => return Err(TagError::Overruled(name(&explained)).into()),
         Command::Pin { .. } if explained.freshness == Freshness::Absent => {
-            "The tag is pinned, but this digest is not in the cache: pulls fail if the upstream has deleted it. `roadstead cache warm` \
+            "The tag is pinned, but this digest is not in the cache: pulls fail if the upstream has deleted it. `roadstead image warm` \
              checks that, and `roadstead tag unpin` ends the pin.\n\n"
         }
         Command::Pin { .. } => "The tag is pinned. `roadstead tag unpin` ends that.\n\n",
@@ -113,7 +114,8 @@ fn name(explained: &Explanation) -> String {
     cell(format_args!("{}{separator}{}", explained.repository, explained.reference))
 }
 
-/// The change of the rules that a command makes.
+/// Translates a `roadstead tag` subcommand into the registry rules to add or remove. `None` for `history`, which
+/// changes nothing.
 fn change(command: &Command, explained: &Explanation) -> Result<Option<RuleChange>, TagError> {
     let history = &explained.by_rules.history;
     let named = |start: &String| {
@@ -134,7 +136,8 @@ fn change(command: &Command, explained: &Explanation) -> Result<Option<RuleChang
             let before = history.iter().skip(served + 1).find(|seen| seen.held_until.is_none());
             let digest = match (digest, pin(explained).and_then(|pin| pin.digest.as_ref())) {
                 (Some(start), _) => &named(start)?.digest,
-                // A command that is repeated does not go back further.
+                // No digest was given, and the tag is already pinned. The pinned digest is kept, so that repeating the
+                // command does not roll the tag back further.
                 (None, Some(pinned)) => pinned,
                 (None, None) => &before.ok_or_else(|| TagError::NoEarlier(name(explained)))?.digest,
             };
@@ -146,7 +149,8 @@ fn change(command: &Command, explained: &Explanation) -> Result<Option<RuleChang
         }
         Command::Release { digest, reason, .. } => {
             let seen = digest.as_ref().map(named).transpose()?.or(history.first());
-            // A strict cooldown also holds an image that is named by its digest, and has no tag.
+            // A strict cooldown rule, which delays new images, also refuses pulls by digest. A name such as
+            // `alpine@sha256:…` has no tag history, so the digest to release is taken from the name itself.
             let by_digest = Some(&explained.reference).filter(|text| text.contains(':') && explained.refused.is_some());
             let digest = seen.filter(|seen| seen.held_until.is_some()).map(|seen| &seen.digest).or(by_digest);
             let digest = digest.ok_or_else(|| TagError::NotHeld(name(explained)))?;
@@ -179,7 +183,7 @@ fn output(explained: Received<Explanation>, done: &str) -> CommandOutput {
     CommandOutput::new(text, explained.into_json())
 }
 
-/// The history as a table.
+/// Renders the digests that the tag has pointed to as a table, and marks the one that pulls currently get.
 fn history(explained: &Explanation) -> String {
     let line = |(position, seen): (usize, &TagDigest)| {
         let is_served = Some(&seen.digest) == explained.digest.as_ref() && explained.refused.is_none();

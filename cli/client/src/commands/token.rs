@@ -1,4 +1,4 @@
-//! `roadstead token`.
+//! `roadstead token`: creates, lists and revokes access tokens, and replaces the admin token.
 
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as
 use std::path::{Path, PathBuf};
 
 use roadstead_api::endpoints::Endpoint;
-use roadstead_api::{GroupName, GroupQuery, NewToken, Role, Token, TokenSpec, v1};
+use roadstead_api::{GroupName, GroupQuery, Role, Token, TokenSpec, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::{named, seconds};
 use roadstead_cli_common::exit::progress;
@@ -17,7 +17,7 @@ use serde_json::json;
 use crate::error::ClientError;
 use crate::find::{Named, identify};
 use crate::names::{NamedColumn, Names};
-use crate::output::{CommandOutput, cell, time, time_or};
+use crate::output::{CommandOutput, cell, properties, time, time_or};
 
 impl Named for Token {
     const KIND: &'static str = "token";
@@ -74,7 +74,8 @@ pub enum Command {
     },
 }
 
-/// `None` for a token that never expires. With `Option` in the field, clap would expect a parser of the inner type.
+/// The time until a new token expires; `None` means never. The alias hides the `Option` from clap, which would
+/// otherwise treat the flag as optional and expect a parser for the inner type.
 type Lifetime = Option<DurationText>;
 
 fn lifetime(text: &str) -> Result<Lifetime, String> {
@@ -101,7 +102,8 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
                 expires_at: None,
                 expires_in_seconds: expires_in.map(seconds),
             };
-            // Read first: after the change, an error would lose the token.
+            // The group names are fetched before the token is created. The server returns the token only once, so no
+            // request may fail between its creation and its output.
             let names = Names::of_groups(api).await?;
             let created = api.call("create the token", v1::CREATE_TOKEN.fields(&fields)).await?;
             let text = format!(
@@ -110,7 +112,7 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
                 shell_word(api.host()),
                 cell(&created.token)
             );
-            CommandOutput::one(&names.columns(&NEW_COLUMNS), created).and(&text)
+            CommandOutput::new(properties(&names.columns(&COLUMNS), &created.common), created.into_json()).and(&text)
         }
         Command::Revoke { token } => {
             let token = identify::<Token>(api, &token).await?;
@@ -122,10 +124,12 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
 }
 
 async fn rotate(api: &Api, out: Option<&Path>) -> Result<CommandOutput, ClientError> {
-    // Opened first, so that the token stays if the file cannot be written. It is written in place, which keeps its owner.
+    // The output file is opened before the admin token is replaced, so that the old token stays valid if the file is
+    // not writable. The file is overwritten in place, so its owner does not change.
     let open = |path: &Path| {
         let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path);
-        // The group keeps its access: the service may read the file as a member of it.
+        // Only the permissions of other users are removed. The file's Unix group keeps its access, because the server
+        // may read the file as a member of that group.
         let file = file.and_then(|file| match file.metadata()? {
             found if found.is_file() && found.mode() & 0o007 != 0 => {
                 file.set_permissions(Permissions::from_mode(found.mode() & 0o770)).map(|()| file)
@@ -150,7 +154,7 @@ async fn rotate(api: &Api, out: Option<&Path>) -> Result<CommandOutput, ClientEr
         }
     }
     let text = format!("\nThe new admin token, which is not shown again:\n\n{}\n", cell(&created.token));
-    Ok(CommandOutput::one(&names.columns(&NEW_COLUMNS), created).and(&text))
+    Ok(CommandOutput::new(properties(&names.columns(&COLUMNS), &created.common), created.into_json()).and(&text))
 }
 
 fn overwrite(mut file: File, token: &str) -> io::Result<()> {
@@ -167,12 +171,4 @@ const COLUMNS: [NamedColumn<Token>; 7] = [
     ("CREATED", |token, _| time(&token.created_at)),
     ("EXPIRES", |token, _| time_or(token.expires_at.as_ref(), "never")),
     ("USED", |token, _| time_or(token.last_used_at.as_ref(), "never")),
-];
-
-const NEW_COLUMNS: [NamedColumn<NewToken>; 5] = [
-    ("ID", |token, _| cell(token.common.id)),
-    ("GROUP", |token, names| names.group(token.common.group_id)),
-    ("NAME", |token, _| cell(&token.common.name)),
-    ("ROLE", |token, _| cell(token.common.role)),
-    ("EXPIRES", |token, _| time_or(token.common.expires_at.as_ref(), "never")),
 ];

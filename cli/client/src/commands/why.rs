@@ -1,4 +1,4 @@
-//! `roadstead why`: the cause of a failed or slow pull, and its story.
+//! `roadstead why`: shows the cause of a failed or slow pull, and the timeline that the server recorded for it.
 
 use std::fmt::Write as _;
 use std::io::{IsTerminal as _, Read as _};
@@ -9,7 +9,7 @@ use roadstead_cli_common::arguments::named;
 use roadstead_cli_common::text_forms::{LINE_WIDTH, UNKNOWN, wrapped};
 use roadstead_proto::records::story::search_terms::SearchTerms;
 
-use crate::error::{ClientError, PlanError};
+use crate::error::{ClientError, InputError};
 use crate::output::{Column, CommandOutput, cell, optional, rows, short_image, time};
 
 pub(crate) const LONG_ABOUT: &str = "\
@@ -24,7 +24,7 @@ Examples:
   roadstead why 40e5b180600ad678
   roadstead why alpine:3.20";
 
-/// Most bytes that are read from standard input: the log of a long job.
+/// Maximum number of bytes to read from standard input, which may be the whole log of a long CI job.
 const INPUT_MAX: u64 = 64 * 1024 * 1024;
 
 #[derive(Debug, clap::Args)]
@@ -39,14 +39,7 @@ pub struct Flags {
     limit: u8,
 }
 
-#[derive(Debug)]
-pub(crate) struct Task {
-    terms: SearchTerms,
-    cause: Option<Cause>,
-    limit: u8,
-}
-
-pub fn plan(Flags { text, cause, limit }: Flags) -> Result<Task, PlanError> {
+fn search_terms(text: &[String]) -> Result<SearchTerms, InputError> {
     let has_text = !text.is_empty();
     let mut text = text.join(" ");
     if text == "-" {
@@ -55,22 +48,23 @@ pub fn plan(Flags { text, cause, limit }: Flags) -> Result<Task, PlanError> {
             roadstead_cli_common::exit::progress(format_args!("Paste what the client printed, then press Ctrl-D."));
         }
         let mut bytes = Vec::new();
-        input.take(INPUT_MAX).read_to_end(&mut bytes).map_err(PlanError::Input)?;
+        input.take(INPUT_MAX).read_to_end(&mut bytes).map_err(InputError::Stdin)?;
         text = String::from_utf8_lossy(&bytes).into_owned();
     }
     let terms = SearchTerms::of(&text);
     if has_text && terms.is_empty() {
-        return Err(PlanError::NoSearchTerms);
+        return Err(InputError::NoSearchTerms);
     }
-    Ok(Task { terms, cause, limit })
+    Ok(terms)
 }
 
-pub async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
-    let query = WhyQuery { text: Some(task.terms.to_string()), cause: task.cause, limit: Some(task.limit.into()) };
+pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
+    let terms = search_terms(&flags.text)?;
+    let query = WhyQuery { text: Some(terms.to_string()), cause: flags.cause, limit: Some(flags.limit.into()) };
     let why = api.call("find the cause", v1::WHY.fields(&query)).await?;
-    let is_list = task.terms.is_empty();
+    let is_list = terms.is_empty();
     let is_found = is_list || why.cause.is_some();
-    let mut text = if is_list { list(&why) } else { answer(&why, &task.terms) };
+    let mut text = if is_list { list(&why) } else { answer(&why, &terms) };
     if !why.is_complete {
         text.push_str("\nThe metadata has no quorum, so the newest requests at other gateways are missing.\n");
     }
@@ -140,7 +134,8 @@ fn answer(why: &Why, terms: &SearchTerms) -> String {
             time(&count.first_at)
         );
     }
-    // A client repeats a request that fails.
+    // Of the earlier matching requests, only those with a different cause than the one shown are listed. The others are
+    // usually retries of the same pull, and add nothing.
     let others: Vec<Story> = others.iter().filter(|other| other.cause != story.cause).cloned().collect();
     if !others.is_empty() {
         let _ = write!(text, "\nEarlier requests that also fit had other causes:\n{}", rows(&COLUMNS, &others));
@@ -152,7 +147,8 @@ fn paragraph(indent: usize, text: &str) -> String {
     wrapped(&cell(text), LINE_WIDTH - indent).iter().map(|line| format!("{:indent$}{line}\n", "")).collect()
 }
 
-/// Each stage of a story with its reasons below it. A failure has a mark.
+/// Renders the recorded timeline of a failed or slow request: one line for each stage, with the details below it. A
+/// stage that failed is marked with `!`.
 pub(crate) fn outline(story: &Story) -> String {
     let mut text = String::new();
     for stage in &story.outline {
@@ -165,7 +161,7 @@ pub(crate) fn outline(story: &Story) -> String {
     text
 }
 
-/// The steps of an explanation, one in each line.
+/// Renders the server's description of what would happen in a pull, one sentence on each line.
 pub(crate) fn steps(steps: &[Step]) -> String {
     steps.iter().map(|step| format!("  {}\n", cell(&step.text))).collect()
 }

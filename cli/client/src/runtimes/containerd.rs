@@ -1,15 +1,15 @@
-//! containerd: a `hosts.toml` for each registry.
+//! Reads and generates containerd's mirror configuration, which is one `hosts.toml` file for each registry host.
 
 use std::io;
 
-use super::{Address, ConfigurationSnippet, Machine, MirrorState, entries, read};
+use super::{Address, ConfigurationSnippet, Machine, MirrorPath, MirrorState, entries, read};
 
-/// Below `/etc`. Contains a folder for each registry.
+/// containerd's configuration folder, relative to `/etc`. It contains a folder for each registry host.
 pub(super) const FOLDER: &str = "containerd/certs.d";
-/// The folder for all registries that have none of their own.
+/// The folder in `certs.d` whose `hosts.toml` containerd uses for every registry that has no folder of its own.
 pub(crate) const ANY: &str = "_default";
 
-/// Registry and file content of each folder.
+/// Reads all `hosts.toml` files. Returns each with the name of its folder, which is the registry host.
 pub(super) fn files(machine: &Machine) -> io::Result<Vec<(String, toml::Table)>> {
     let mut files = Vec::new();
     for folder in entries(&machine.etc.join(FOLDER))? {
@@ -23,17 +23,17 @@ pub(super) fn files(machine: &Machine) -> io::Result<Vec<(String, toml::Table)>>
 }
 
 pub(super) fn leads(files: &[(String, toml::Table)], address: &Address) -> MirrorState {
-    let bare = |file: &toml::Table| {
+    let path_in = |file: &toml::Table| {
         let hosts = file.get("host").and_then(toml::Value::as_table)?;
-        hosts.keys().find_map(|host| address.is_bare(host))
+        hosts.keys().find_map(|host| address.mirror_path(host))
     };
-    let here: Vec<(String, bool)> = files.iter().filter_map(|(name, file)| Some((name.clone(), bare(file)?))).collect();
-    let is_bare = here.iter().any(|(_, bare)| *bare);
-    let names: Vec<String> = here.into_iter().map(|(name, _)| name).collect();
+    let (names, paths): (Vec<String>, Vec<MirrorPath>) =
+        files.iter().filter_map(|(name, file)| Some((name.clone(), path_in(file)?))).unzip();
     if names.is_empty() {
         return MirrorState::Elsewhere(format!("no hosts.toml under /etc/containerd/certs.d has {}", address.url));
     }
-    MirrorState::Here { names, by: "hosts.toml", bare: is_bare }
+    let path = if paths.contains(&MirrorPath::Root) { MirrorPath::Root } else { MirrorPath::Prefix };
+    MirrorState::Here { names, by: "hosts.toml", path }
 }
 
 pub(super) fn paste(address: &Address) -> ConfigurationSnippet {
@@ -43,10 +43,11 @@ pub(super) fn paste(address: &Address) -> ConfigurationSnippet {
     }
 }
 
-/// The `hosts.toml` with which containerd pulls through the virtual registry at `url`, and never from the registry itself.
+/// Generates a `hosts.toml` that makes containerd pull through the virtual registry at `url`, and never from the
+/// original registry.
 ///
-/// `server` is the fallback after any failure, also after a missing token. The table is needed too: containerd 1.6 reads `ca` and
-/// `header` only there.
+/// containerd falls back to `server` after any failure, including a missing token, so `server` is set to `url` too. The
+/// `[host]` table is still needed, because containerd 1.6 reads `ca` and `header` only there.
 pub fn hosts_toml(url: &str) -> String {
     format!("server = \"{url}\"\n\n[host.\"{url}\"]\n  capabilities = [\"pull\", \"resolve\"]\n")
 }

@@ -1,4 +1,4 @@
-//! The Docker engine: `daemon.json`.
+//! Reads and generates the Docker engine's mirror configuration, which is in `daemon.json`.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,9 +7,10 @@ use serde_json::{Value, json};
 
 use super::{Address, ConfigurationSnippet, HUB, MirrorState};
 
-/// Earlier engines do not start with a mirror whose address has a path.
+/// The first major version of Docker that accepts a mirror URL with a path. Earlier engines refuse to start with one.
 pub(super) const MIRROR_PATH_SINCE: u32 = 25;
-/// Earlier engines send no `?ns=docker.io` to a mirror, unless they are configured to use containerd's image store.
+/// The first major version of Docker that sends `?ns=docker.io` to a mirror by default. Earlier engines send it only
+/// with containerd's image store.
 pub(super) const NAMES_REGISTRY_SINCE: u32 = 29;
 
 pub(super) fn leads(settings: Option<&Value>, address: &Address) -> MirrorState {
@@ -18,8 +19,8 @@ pub(super) fn leads(settings: Option<&Value>, address: &Address) -> MirrorState 
     };
     let listed =
         |name: &str| settings[name].as_array().into_iter().flatten().filter_map(Value::as_str).collect::<Vec<_>>();
-    if let Some(bare) = listed("registry-mirrors").iter().find_map(|mirror| address.is_bare(mirror)) {
-        return MirrorState::Here { names: vec![HUB.to_owned()], by: "registry-mirrors", bare };
+    if let Some(path) = listed("registry-mirrors").iter().find_map(|mirror| address.mirror_path(mirror)) {
+        return MirrorState::Here { names: vec![HUB.to_owned()], by: "registry-mirrors", path };
     }
     let trusted = address.loopback || !address.plain || listed("insecure-registries").contains(&&*address.host);
     MirrorState::Elsewhere(if trusted {
@@ -32,9 +33,11 @@ pub(super) fn leads(settings: Option<&Value>, address: &Address) -> MirrorState 
     })
 }
 
-/// Whether the engine has at least this major version. An unknown version counts as current.
+/// Whether the installed Docker engine has at least this major version. Returns `true` if the version cannot be
+/// determined.
 pub(super) fn is_at_least(program: &Path, version: u32) -> bool {
-    // The client may be newer than its engine, but answers also while the engine is stopped.
+    // The engine is asked first, because the docker CLI may be newer than the engine. The CLI's own version is the
+    // fallback while the engine is stopped.
     let queries = [&["version", "--format", "Docker version {{.Server.Version}}"][..], &["--version"]];
     let ask = |arguments| {
         major_version(&String::from_utf8_lossy(&Command::new(program).args(arguments).output().ok()?.stdout))
@@ -42,7 +45,7 @@ pub(super) fn is_at_least(program: &Path, version: u32) -> bool {
     queries.into_iter().find_map(ask).is_none_or(|major| major >= version)
 }
 
-/// Parses the output `Docker version 20.10.24+dfsg1, build 297e128`.
+/// Extracts the major version from a text such as `Docker version 20.10.24+dfsg1, build 297e128`.
 pub(super) fn major_version(said: &str) -> Option<u32> {
     said.strip_prefix("Docker version ")?.split('.').next()?.parse().ok()
 }

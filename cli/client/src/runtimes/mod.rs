@@ -16,7 +16,7 @@ use roadstead_cli_common::saved_logins::host_of;
 use roadstead_proto::configuration::prefix::{BY_NUMBER, FIRST};
 use url::Url;
 
-/// Docker Hub, as in image names.
+/// The host that stands for Docker Hub in image names.
 pub(super) const HUB: &str = "docker.io";
 
 /// A client that pulls images.
@@ -33,17 +33,17 @@ pub(super) enum Runtime {
 /// Address at which clients reach Roadstead.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Address {
-    /// Host and, unless it is the default one, port, as in image names.
+    /// The server's host as it is written in image names, with the port unless it is the default.
     pub(super) host: String,
-    /// With the scheme.
+    /// The scheme and the host, such as `https://cache.example`.
     pub(super) url: String,
-    /// Whether it is plain HTTP.
+    /// Whether the server uses plain HTTP instead of HTTPS.
     pub(super) plain: bool,
-    /// Whether it is on this machine: clients then accept plain HTTP without configuration.
+    /// Whether the server has a loopback address. Clients then accept plain HTTP without configuration.
     pub(super) loopback: bool,
-    /// The registry whose prefix is used.
+    /// The ID of the virtual registry that clients pull through.
     pub(super) registry: u64,
-    /// That prefix, without the host.
+    /// The path prefix of that virtual registry, such as `all`.
     pub(super) path: String,
 }
 
@@ -53,13 +53,22 @@ pub(super) enum MirrorState {
     Here {
         /// Registries whose images are requested from Roadstead.
         names: Vec<String>,
-        /// The setting that configures it.
+        /// The name of the client's setting that points to Roadstead, for messages.
         by: &'static str,
-        /// The address has no registry prefix: images come from the gateway's `mirror_registry`.
-        bare: bool,
+        path: MirrorPath,
     },
-    /// Not configured, for this reason.
+    /// The client does not pull through Roadstead. The text says which setting is missing.
     Elsewhere(String),
+}
+
+/// Whether the mirror URL in a client's configuration selects a virtual registry by its path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum MirrorPath {
+    /// The URL has no path, as in `https://cache.example`. The server then uses its default virtual registry (the
+    /// `mirror_registry` setting).
+    Root,
+    /// The URL ends with the prefix of the virtual registry.
+    Prefix,
 }
 
 impl MirrorState {
@@ -69,14 +78,15 @@ impl MirrorState {
     }
 }
 
-/// A configuration file to paste.
+/// Suggested configuration for a container client: the text, and the path of the file that the user should paste it
+/// into.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ConfigurationSnippet {
     pub(super) path: &'static str,
     pub(super) content: String,
 }
 
-/// Paths of a machine that the checks read.
+/// The places on this machine where `doctor` looks for container clients and their configuration files.
 #[derive(Debug)]
 pub(super) struct Machine {
     pub(super) etc: PathBuf,
@@ -101,28 +111,29 @@ impl Address {
         }
     }
 
-    /// With the address of the registry by name.
+    /// The address of a virtual registry whose details were fetched from the server. It uses the registry's configured
+    /// path prefix, such as `all`, whereas `Self::of` derives a prefix from the ID.
     pub(super) fn of_registry(url: &Url, registry: &FullRegistry) -> Self {
         Self { path: registry.pull_prefix.clone(), ..Self::of(url, registry.common.id) }
     }
 
-    /// Prefix of image names that are pulled through the registry.
+    /// The text to put before an image name to pull it through this virtual registry, such as `cache.example/all`.
     pub(super) fn prefix(&self) -> String {
         format!("{}/{}", self.host, self.path)
     }
 
-    /// The mirror address in an engine's configuration.
+    /// The URL to configure as a registry mirror in a container client, such as `https://cache.example/all`.
     fn mirror(&self) -> String {
         format!("{}/{}", self.url, self.path)
     }
 
-    /// Whether a mirror address lacks the registry prefix; `None` if it does not lead to the registry.
-    fn is_bare(&self, mirror: &str) -> Option<bool> {
+    /// Classifies a mirror URL from a client's configuration. `None` if it leads to another server or registry.
+    fn mirror_path(&self, mirror: &str) -> Option<MirrorPath> {
         let mirror = mirror.trim_end_matches('/');
         let by_number = format!("{}/{BY_NUMBER}{}", self.url, self.registry);
         (mirror == self.url)
-            .then_some(true)
-            .or_else(|| (mirror == self.mirror() || mirror == by_number).then_some(false))
+            .then_some(MirrorPath::Root)
+            .or_else(|| (mirror == self.mirror() || mirror == by_number).then_some(MirrorPath::Prefix))
     }
 }
 
@@ -173,7 +184,8 @@ impl Runtime {
         }
     }
 
-    /// Generates the configuration. `program` is the client's executable, whose version can matter.
+    /// Generates the configuration that makes this client pull through Roadstead. `program` is the client's executable.
+    /// It is used to find Docker's version, because old engines accept no path in a mirror URL.
     pub(super) fn paste(self, address: &Address, program: Option<&Path>) -> ConfigurationSnippet {
         match self {
             Self::Docker => docker::paste(
@@ -185,7 +197,8 @@ impl Runtime {
         }
     }
 
-    /// Command that pulls by the Docker Hub name, which reaches Roadstead only if the client is configured for it.
+    /// The client's arguments for pulling `image` by its ordinary Docker Hub name. Such a pull reaches Roadstead only
+    /// if the client has it configured as a mirror.
     pub(super) fn pull_of_hub(self, machine: &Machine, image: &str) -> Vec<String> {
         let mut words = match self {
             Self::Docker | Self::Podman => vec!["pull".to_owned()],
@@ -198,7 +211,8 @@ impl Runtime {
         words
     }
 
-    /// Command that pulls by the registry prefix, which reaches Roadstead with any configuration.
+    /// The client's arguments for pulling `image` by a name that begins with Roadstead's host, such as
+    /// `cache.example/all/library/alpine`. Such a pull needs no mirror configuration.
     pub(super) fn pull_by_prefix(self, address: &Address, image: &str) -> Vec<String> {
         let image = format!("{}/{image}", address.prefix());
         let words: &[&str] = match self {
@@ -221,7 +235,7 @@ fn read(path: &Path) -> io::Result<Option<String>> {
     }
 }
 
-/// Error for a file that the client cannot read either.
+/// The error for a configuration file with invalid syntax, which the container client cannot parse either.
 fn broken(path: &Path, why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{}: {why}", path.display()))
 }

@@ -1,11 +1,11 @@
-//! podman, buildah and skopeo: `registries.conf`.
+//! Reads and generates `registries.conf`, the mirror configuration of podman, buildah and skopeo.
 
 use std::io;
 use std::path::Path;
 
 use serde::Deserialize;
 
-use super::{Address, ConfigurationSnippet, Machine, MirrorState, entries, read};
+use super::{Address, ConfigurationSnippet, Machine, MirrorPath, MirrorState, entries, read};
 
 #[derive(Debug, Default, Deserialize)]
 struct RegistriesConf {
@@ -28,7 +28,7 @@ struct PodmanMirror {
     location: String,
 }
 
-/// The files in force: the user's own file replaces the one of the machine.
+/// Reads the `registries.conf` files that podman uses. The user's own file replaces the one in `/etc`.
 pub(super) fn files(machine: &Machine) -> io::Result<Vec<toml::Table>> {
     let read = |path: &Path| read(path)?.map(|text| super::toml(path, &text)).transpose();
     let own = match (&machine.registries_conf, &machine.home) {
@@ -55,7 +55,7 @@ pub(super) fn leads(files: &[toml::Table], address: &Address) -> MirrorState {
     };
     let mut names = Vec::new();
     for file in files {
-        // A file in another version of the format is ignored.
+        // A `registries.conf` that does not match the expected version of the format is treated as empty.
         let file: RegistriesConf = file.clone().try_into().unwrap_or_default();
         for registry in file.registries {
             if here(&registry.location) && registry.prefix.as_deref().is_some_and(|prefix| !here(prefix))
@@ -68,7 +68,7 @@ pub(super) fn leads(files: &[toml::Table], address: &Address) -> MirrorState {
     if names.is_empty() {
         return MirrorState::Elsewhere(format!("no registry of its registries.conf has a mirror at {}", address.host));
     }
-    MirrorState::Here { names, by: "registries.conf", bare: false }
+    MirrorState::Here { names, by: "registries.conf", path: MirrorPath::Prefix }
 }
 
 pub(super) fn paste(address: &Address) -> ConfigurationSnippet {
@@ -77,7 +77,8 @@ pub(super) fn paste(address: &Address) -> ConfigurationSnippet {
     let insecure = if address.plain { "insecure = true\n" } else { "" };
     let itself =
         if address.plain { format!("[[registry]]\nlocation = \"{host}\"\n{insecure}\n") } else { String::new() };
-    // After a `[[registry.mirror]]` has failed, the clients would pull from Docker Hub without a message.
+    // The snippet redirects `docker.io` with `location` instead of adding a `[[registry.mirror]]`. If a mirror fails,
+    // podman, buildah and skopeo silently pull from Docker Hub instead.
     let content = format!("{itself}[[registry]]\nprefix = \"docker.io\"\nlocation = \"{prefix}\"\n{insecure}");
     ConfigurationSnippet { path: "/etc/containers/registries.conf", content }
 }

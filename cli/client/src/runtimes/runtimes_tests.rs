@@ -96,14 +96,14 @@ fn engines_before_25_take_no_path() {
 fn a_mirror_without_a_prefix_is_told_from_one_with() {
     let url = "http://roadstead.example:8080";
     for (mirror, expected) in [
-        (format!("{url}/"), Some(true)),
-        (format!("{url}/virtual_registries/container/7"), Some(false)),
+        (format!("{url}/"), Some(MirrorPath::Root)),
+        (format!("{url}/virtual_registries/container/7"), Some(MirrorPath::Prefix)),
         (format!("{url}/virtual_registries/container/8"), None),
     ] {
         let found =
             leads(Runtime::Docker, &[("docker/daemon.json", &format!(r#"{{"registry-mirrors":["{mirror}"]}}"#))], url);
-        let bare = if let MirrorState::Here { bare, .. } = found { Some(bare) } else { None };
-        assert_eq!(bare, expected, "{mirror}");
+        let path = if let MirrorState::Here { path, .. } = found { Some(path) } else { None };
+        assert_eq!(path, expected, "{mirror}");
     }
 }
 
@@ -137,7 +137,10 @@ fn the_registries_conf_of_the_user_replaces_that_of_the_machine() {
     let (_folder, machine) = machine(&[("containers/registries.conf", &paste.content)]);
     let own = machine.home.as_ref().unwrap().join(".config/containers");
     let now = || Runtime::Podman.leads(&machine, &address("http://roadstead.example:8080")).unwrap();
-    assert_eq!(now(), MirrorState::Here { names: vec!["docker.io".to_owned()], by: "registries.conf", bare: false });
+    assert_eq!(
+        now(),
+        MirrorState::Here { names: vec!["docker.io".to_owned()], by: "registries.conf", path: MirrorPath::Prefix }
+    );
     std::fs::create_dir_all(&own).unwrap();
     std::fs::write(own.join("registries.conf"), "").unwrap();
     assert!(matches!(now(), MirrorState::Elsewhere(_)));

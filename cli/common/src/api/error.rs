@@ -9,7 +9,8 @@ use serde_json::Value;
 use crate::connection::{TOKEN_VARIABLE, TokenSource, URL_VARIABLE};
 use crate::text_forms::shown;
 
-/// The message of Roadstead's own 404. A proxy without a route has another one.
+/// The message in Roadstead's own 404 responses. A 404 with another message comes from a different server, such as a
+/// proxy without a route.
 const NOT_FOUND: &str = "404 Not found";
 
 #[derive(Debug, thiserror::Error)]
@@ -20,7 +21,7 @@ pub enum ApiError {
     Proxy(#[from] roadstead_https::ProxyError),
     #[error("cannot {action}: {url} is unreachable: {reason}; {advice}")]
     Unreachable { action: String, url: String, reason: String, advice: String },
-    /// The server may have executed the request.
+    /// The connection failed after it was established, so the server may have executed the request.
     #[error(
         "cannot {action}: the connection to {url} was lost: {reason}; the server may have executed the request, so check before \
          you try again"
@@ -54,7 +55,8 @@ impl ApiError {
         matches!(self, Self::NotFound { .. })
     }
 
-    /// The error for a response. `message` is from its body, and `missing` is the text for a 404.
+    /// Maps an HTTP error response to an `ApiError`. `message` is the error text from the response body. `missing`
+    /// describes the requested objects, and is used if the status is 404.
     pub(super) fn of_status(
         action: String,
         url: String,
@@ -83,7 +85,7 @@ impl ApiError {
         }
     }
 
-    /// The error for a connection that failed.
+    /// Maps a failure of the HTTP client, such as a refused connection or a timeout, to an `ApiError`.
     pub(super) fn of_transport(action: String, url: String, error: &reqwest::Error) -> Self {
         let cause = if error.is_timeout() { "timeout".to_owned() } else { innermost(error) };
         let reason = roadstead_https::plain_error(&cause);
@@ -131,7 +133,7 @@ pub(super) fn error_message(body: &[u8]) -> Option<String> {
         Value::Object(fields) => {
             let reasons = fields.iter().flat_map(|(field, reasons)| {
                 let reasons = reasons.as_array().map_or(std::slice::from_ref(reasons), Vec::as_slice);
-                // `base` stands for the object as a whole.
+                // The API reports an error of the whole object under the field name `base`, which is not printed.
                 let subject = if field == "base" { String::new() } else { format!("{field} ") };
                 reasons.iter().map(move |reason| format!("{subject}{}", reason.as_str().unwrap_or("is invalid")))
             });
@@ -146,7 +148,7 @@ fn causes(error: &reqwest::Error) -> impl Iterator<Item = &(dyn Error + 'static)
     iter::successors(error.source(), |&cause| cause.source())
 }
 
-/// The innermost cause names the failure. The outer ones only say that the request failed.
+/// Returns the text of the innermost cause. The outer errors of reqwest only say that the request failed.
 fn innermost(error: &reqwest::Error) -> String {
     causes(error).last().unwrap_or(error).to_string()
 }

@@ -1,4 +1,5 @@
-//! The management API over HTTP: timeouts, the token, and errors that name what a command was doing.
+//! The HTTP client for the management API. It applies timeouts, sends the API token, and reports errors with the action
+//! that failed, as in "cannot list groups".
 
 mod error;
 mod not_found;
@@ -6,7 +7,6 @@ mod response;
 mod transport;
 
 use std::fmt::Display;
-use std::time::Duration;
 
 use reqwest::tls::TlsInfo;
 use reqwest::{StatusCode, redirect};
@@ -27,10 +27,10 @@ use self::transport::{Http, HttpError};
 use crate::connection::{Connection, TokenSource, is_loopback};
 use crate::saved_logins::host_of;
 use crate::text_forms::shown;
+use crate::time_limits::QUERY_TIMEOUT;
 
-/// Most bytes that are read of the response to `/readyz`.
+/// Maximum number of bytes to read from the body of the `/readyz` response.
 const READINESS_MAX: usize = 64 * 1024;
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Client of a server's management API. The `action` of a call, such as `list groups`, is named in its error.
 #[derive(Debug)]
@@ -43,22 +43,23 @@ pub struct Api {
 /// The response of a server to `/readyz`.
 pub struct Readiness {
     pub status: StatusCode,
-    /// The reason, or the dependencies that are unavailable.
+    /// The body of the response: why the server is not ready, or which of its dependencies are unavailable.
     pub text: String,
-    /// `None` without TLS.
+    /// When the server's certificate expires. `None` without TLS.
     pub certificate_expires_at: Option<Timestamp>,
 }
 
 impl Api {
     pub fn new(connection: Connection) -> Result<Self, ApiError> {
-        // A redirect could send the token to another host.
+        // Redirects are not followed, because they could send the token to another host.
         let mut builder = client_builder(&connection.authorities, None, HttpVersion::Auto)
             .redirect(redirect::Policy::none())
-            .connect_timeout(CONNECT_TIMEOUT)
+            .connect_timeout(QUERY_TIMEOUT)
             .tls_info(true)
             .user_agent(concat!("roadstead/", env!("CARGO_PKG_VERSION")));
         if is_loopback(&connection.url) {
-            // A proxy would look for a loopback address on its own machine.
+            // A server on a loopback address is never reached through a proxy, which would connect to its own machine
+            // instead.
             builder = builder.no_proxy();
         } else {
             Proxies::from_environment(|name| std::env::var_os(name))?;
@@ -74,14 +75,15 @@ impl Api {
         self.address().as_str().trim_end_matches('/')
     }
 
-    /// The name of an image without a pull command, and without the host of this server.
+    /// Reduces pasted text to the image name without this server's host. For example,
+    /// `docker pull cache.example/all/alpine` becomes `all/alpine`.
     pub fn without_own_host<'a>(&self, image: &'a str) -> &'a str {
         let image = without_command(image);
         let rest = image.strip_prefix(&self.host()).and_then(|rest| rest.strip_prefix('/'));
         rest.unwrap_or(image)
     }
 
-    /// The server in the name of an image, with its port.
+    /// The host of the server as it appears in image names, with the port unless it is the default.
     pub fn host(&self) -> String {
         host_of(self.address())
     }
@@ -94,7 +96,8 @@ impl Api {
         self.client.transport.token.is_some()
     }
 
-    /// Whether the server has a certificate that other machines may not trust.
+    /// Whether an additional certificate authority is configured for the server. Container clients then probably need
+    /// that authority too.
     pub fn has_private_authority(&self) -> bool {
         self.has_private_authority
     }
@@ -129,7 +132,7 @@ impl Api {
         page.and_then(|page| Received::decode(page.entries.into())).map_err(|error| self.error(attempt, error))
     }
 
-    /// Reads one page of a list. The first has the number 1.
+    /// Fetches one page of a paginated list. Page numbers start at 1.
     pub async fn page<T: DeserializeOwned>(
         &self,
         number: usize,
@@ -140,7 +143,7 @@ impl Api {
         self.client.page(request.page(number, PER_PAGE_MAX)).await.map_err(|error| self.error(attempt, error))
     }
 
-    /// Starts long work. `each` gets the lines that report its progress.
+    /// Starts a long operation whose response is a stream of JSON lines with its progress. Calls `each` for every line.
     pub async fn lines<T: DeserializeOwned>(
         &self,
         action: impl Display,
@@ -187,7 +190,8 @@ impl Api {
                 ApiError::NotRoadstead { action, url, what: shown(&what) }
             }
             HttpError::Response(ResponseError::Status { status, body }) => {
-                // The error page of a proxy may quote the request with its token.
+                // The token is removed from the message, because the error page of a proxy may quote the request
+                // headers.
                 let tokens = self.client.transport.token.iter();
                 let hide = |text| tokens.fold(text, |text: String, token| text.replace(token.expose(), "[token]"));
                 ApiError::of_status(action, url, status, error_message(&body).map(hide), missing, &self.origin)
@@ -196,10 +200,10 @@ impl Api {
     }
 }
 
-/// The texts for the error of a request.
+/// Texts that are prepared before a request is sent, for its error message.
 struct Attempt {
     action: String,
-    /// For a 404.
+    /// The message to show if the server answers 404. It names the objects that the request refers to.
     missing: String,
 }
 

@@ -1,17 +1,19 @@
-//! Names the objects that a 404 is about. The API answers "404 Not found" for all of them, so the names come from the request.
+//! Names the objects that a 404 is about. The API answers "404 Not found" for all of them, so the names come from the
+//! request.
 
 use roadstead_api::endpoints::Arguments;
 
 use crate::text_forms::shown;
 
-/// A kind of object that requests name.
+/// A kind of API object, such as registry or upstream: how to find its ID in a request, and how the user can list
+/// existing ones.
 struct ObjectKind {
     name: &'static str,
-    /// The path segment before its ID.
+    /// The URL path segment that precedes the object's ID, such as `registries` in `/registries/{id}`.
     collection: &'static str,
-    /// The parameter with its ID.
+    /// The name of the request parameter that can carry the object's ID, if there is one.
     parameter: Option<&'static str>,
-    /// The command that lists them.
+    /// The `roadstead` subcommand that lists objects of this kind.
     list: &'static str,
 }
 
@@ -24,7 +26,8 @@ const KINDS: [ObjectKind; 6] = [
     ObjectKind { name: "signing key", collection: "signing_keys", parameter: None, list: "key signing" },
 ];
 
-/// What is missing, and how to find what exists. `path` is that of the endpoint, with `{id}`.
+/// Builds the message for a 404: the objects that the request names, and the commands that list existing ones. `path`
+/// is the endpoint's path template, which contains `{id}`.
 pub(super) fn describe(path: &str, arguments: &Arguments) -> String {
     let id = |kind: &ObjectKind| {
         if path.contains(&format!("/{}/{{id}}", kind.collection)) {

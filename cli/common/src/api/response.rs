@@ -1,4 +1,4 @@
-//! A response of the management API.
+//! A response of the management API, kept both as a typed value and as the original JSON.
 
 use std::ops::Deref;
 
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::transport::HttpError;
 
-/// A decoded response.
+/// A response of the management API, decoded as `T`. The original JSON is kept too.
 pub struct Received<T> {
     value: T,
     /// The JSON that the server sent, for `--output json`.
@@ -33,7 +33,7 @@ impl<T> Received<T> {
 }
 
 impl<T> Received<Vec<T>> {
-    /// Takes an item out of a list.
+    /// Narrows a list response to the item at `index`, together with that item's JSON.
     pub fn take(mut self, index: usize) -> Received<T> {
         Received { value: self.value.swap_remove(index), json: self.json[index].take() }
     }

@@ -1,4 +1,4 @@
-//! Delivers the requests of the typed client over HTTP.
+//! Sends the requests of the typed management API client over HTTP, with the caller's token and a timeout.
 
 use std::time::Duration;
 
@@ -6,15 +6,15 @@ use bytes::Bytes;
 use http::header::ACCEPT;
 use http::{HeaderValue, Request, Response};
 use roadstead_api::client::{ResponseError, Transport};
+use roadstead_api::embedded_secrets::has_secret;
 use roadstead_api::endpoints::JSON_LINES;
-use roadstead_api::secret_parts::has_secret;
 use roadstead_proto::configuration::secret::Secret;
 use url::Url;
 
-/// Long enough for a connection test, which waits for the upstream.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// Longest time of a download or verification of many images. Its progress is shown.
-const WORK_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
+use crate::time_limits::CALL_TIMEOUT;
+
+/// Timeout of long operations that stream their progress, such as downloading or verifying many images.
+const WORK_TIMEOUT: Duration = Duration::from_hours(7 * 24);
 
 #[derive(Debug)]
 pub(super) struct Http {
@@ -26,7 +26,8 @@ pub(super) struct Http {
 pub(super) enum HttpError {
     Connection(reqwest::Error),
     Response(ResponseError),
-    /// The request was not sent, because its body contains the caller's token.
+    /// The request was not sent, because its body contains the caller's own API token, for example as the password of
+    /// an upstream.
     RevealsToken,
 }
 
@@ -60,6 +61,6 @@ impl Transport for Http {
         let is_long_work = head.headers.get(ACCEPT).is_some_and(|accepted| accepted == JSON_LINES);
         let url = format!("{}{}", self.url.as_str().trim_end_matches('/'), head.uri);
         let request = self.client.request(head.method, url).headers(head.headers).body(body);
-        Ok(request.timeout(if is_long_work { WORK_TIMEOUT } else { REQUEST_TIMEOUT }).send().await?.into())
+        Ok(request.timeout(if is_long_work { WORK_TIMEOUT } else { CALL_TIMEOUT }).send().await?.into())
     }
 }

@@ -23,7 +23,7 @@ const URL: &str = "http://127.0.0.1:8080";
 const TOKEN_FILE: &str = "./roadstead-data/admin-token";
 
 // Not a doc comment: clap would print it instead of the description of the command that flattens this struct.
-#[derive(Debug, Default, clap::Args)]
+#[derive(Debug, Clone, Default, clap::Args)]
 #[command(next_help_heading = "Server")]
 pub struct ServerAccess {
     /// The server's URL [default: http://127.0.0.1:8080] [environment: ROADSTEAD_URL]
@@ -46,13 +46,13 @@ pub struct ServerAccess {
 /// Server address and token.
 #[derive(Debug)]
 pub struct Connection {
-    /// Without a trailing slash and without `/api/…`.
+    /// The server's base URL, without a trailing slash and without `/api/…`.
     pub url: Url,
-    /// Without a token, only requests that need no authentication succeed.
+    /// The API token. Without one, only requests that need no authentication succeed.
     pub token: Option<Secret>,
-    /// Named in the error message when the server rejects the token.
+    /// Where the token came from. The error message says so if the server rejects the token.
     pub origin: TokenSource,
-    /// Trusted besides those of the system.
+    /// Certificate authorities that are trusted in addition to those of the system.
     pub authorities: Option<Certificates>,
 }
 
@@ -60,22 +60,22 @@ pub struct Connection {
 pub enum TokenSource {
     None,
     Variable,
-    /// A file, either named by a flag or found at the default path.
+    /// The token was read from a file: the one given by `--token-file`, or the admin token file at its default path.
     File(PathBuf),
-    /// The user is signed in to the server.
+    /// The token was saved by `roadstead login`.
     Login,
-    /// `token` in the `provider` block of Terraform.
+    /// The token is the `token` attribute of Terraform's `provider` block.
     ProviderBlock,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum ServerAccessError {
-    /// The text is not a URL. It is omitted if it may contain a password.
+    /// The server address is not a valid URL. The message does not repeat the text, which may contain a password.
     #[error(
         "{from} is not the URL of a server; write one such as http://127.0.0.1:8080, without credentials or a query"
     )]
     Url {
-        /// The flag or variable that holds the text.
+        /// The name of the flag or environment variable that holds the invalid URL.
         from: &'static str,
     },
     #[error("cannot read the token from {}: {reason}; set --token-file to another file, or set {TOKEN_VARIABLE}", path.display())]
@@ -105,7 +105,8 @@ impl Connection {
         let set = |name| variable(name).filter(|value| !value.is_empty());
         let url = server_url(access.url.as_deref(), &variable)?;
         let login = Logins::of_user(&variable).and_then(|logins| logins.get(&host_of(&url)).ok().flatten());
-        // Not for plain HTTP after a login over TLS, and not the other way round.
+        // A saved login is used only if the scheme matches too, so that a token saved for HTTPS is never sent over
+        // plain HTTP.
         let login = login.filter(|login| login.url.origin() == url.origin());
         let ca = access.ca.or_else(|| set(CA_VARIABLE).map(PathBuf::from));
         let (token, origin) = match (access.token_file, set(TOKEN_VARIABLE)) {
@@ -117,8 +118,9 @@ impl Connection {
             (None, None) if let Some(login) = login => {
                 return Self::of_login(Login { url, ca: ca.or(login.ca), ..login });
             }
-            // The admin token of the local server is never sent to another machine, nor while the server is down: another user's
-            // program may listen at its address.
+            // As a last resort, the admin token is read from the default data directory. This requires a loopback URL
+            // and a running server, which holds a lock on that directory. If the server were down, another user's
+            // program could listen at its address and receive the token.
             (None, None) if is_loopback(&url) && found.parent().is_some_and(is_in_use) => match read(found)? {
                 Some(token) => (Some(token), TokenSource::File(found.to_owned())),
                 None => (None, TokenSource::None),
@@ -128,7 +130,8 @@ impl Connection {
         Self::new(url, token, origin, ca.as_deref())
     }
 
-    /// Reads the files that a login names.
+    /// Creates the connection for a saved login. Reads the token file and the certificate authorities that the login
+    /// names.
     pub fn of_login(login: Login) -> Result<Self, ServerAccessError> {
         let Login { url, token, ca } = login;
         let (token, origin) = match token {
@@ -172,8 +175,8 @@ fn read_authorities(path: &Path) -> Result<Certificates, ServerAccessError> {
     Certificates::from_pem(&pem).map_err(|error| failed(error.to_string()))
 }
 
-/// Reads a token file. The default one counts as missing if this user may not read it, because it was not named
-/// explicitly.
+/// Reads a token file; `None` if it does not exist. A permission error on the default admin token file also gives
+/// `None`, because the user did not ask for that file.
 fn read(path: &Path) -> Result<Option<Secret>, ServerAccessError> {
     match private_file::read(path) {
         Ok(found) => Ok(found.map(|found| found.content)),
@@ -182,7 +185,7 @@ fn read(path: &Path) -> Result<Option<Secret>, ServerAccessError> {
     }
 }
 
-/// Accepts the address of the API as well as that of the server.
+/// Parses the URL of a server. A trailing `/api/v1` or `/api/v4` is accepted and removed.
 fn server(text: &str) -> Option<Url> {
     let text = text.trim().trim_end_matches('/');
     let text = text.strip_suffix("/api/v4").or_else(|| text.strip_suffix("/api/v1")).unwrap_or(text);

@@ -21,13 +21,15 @@ impl FromStr for DurationText {
     fn from_str(text: &str) -> Result<Self, DurationTextError> {
         let error = || DurationTextError(text.to_owned());
         let duration = humantime::parse_duration(text).map_err(|_| error())?;
-        // Durations are stored in milliseconds. A shorter one would become zero, which means "for ever" or "never".
+        // Fractions of a millisecond are rejected. Durations are stored in milliseconds, so a tiny value would become
+        // zero, which settings read as "for ever" or "never".
         duration.subsec_nanos().is_multiple_of(1_000_000).then_some(Self(duration)).ok_or_else(error)
     }
 }
 
 impl fmt::Display for DurationText {
-    /// Uses the largest unit that divides the duration: `24h`, not `1day`, because defaults are written like that.
+    /// Formats the duration in the largest of hours, minutes and seconds that divides it evenly. One day is `24h`,
+    /// because the documented defaults are written that way.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let millis = self.0.as_millis();
         for (unit, name) in [(3_600_000, "h"), (60_000, "m"), (1000, "s")] {

@@ -72,7 +72,7 @@ fn is_name(host: &str) -> bool {
 }
 
 impl From<SocketAddr> for HostPort {
-    /// For bound listeners, whose port is never 0.
+    /// Converts the address of a bound listener. Such an address never has port 0, so the port is not validated here.
     fn from(address: SocketAddr) -> Self {
         let host = match address.ip() {
             IpAddr::V4(ip) => ip.to_string(),

@@ -1,6 +1,6 @@
 //! How values are written in flags, configuration files and output: durations, sizes, addresses and tables.
 
-/// Reads and writes a type in TOML by its text form.
+/// Implements `Serialize` and `Deserialize` for a type as a string, through its `Display` and `FromStr`.
 macro_rules! serde_as_text {
     ($type:ty) => {
         impl serde::Serialize for $type {

@@ -1,4 +1,4 @@
-//! Networks in CIDR notation, or single addresses.
+//! Parses and formats IP networks, written in CIDR notation or as a single address.
 
 use std::fmt;
 use std::net::IpAddr;

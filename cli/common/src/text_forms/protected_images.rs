@@ -1,4 +1,5 @@
-//! Images that are not deleted to make room: `group platform/ci base/**` or `upstream docker-hub library/alpine:3.*`.
+//! Parses and formats the `--protected-image` setting, which exempts images from cache eviction. Examples:
+//! `group platform/ci base/**`, `upstream docker-hub library/alpine:3.*`.
 
 use std::fmt;
 

@@ -9,7 +9,8 @@ pub struct SizeText(pub u64);
 
 serde_as_text!(SizeText);
 
-/// A smaller size of the object store is a missing unit, and would delete nearly all images.
+/// The smallest accepted limit on the size of the cache (1 MiB). A smaller value most likely lacks its unit, and would
+/// cause nearly all images to be evicted.
 pub const STORE_SIZE_MIN: u64 = 1 << 20;
 
 /// The text is not a size.
@@ -17,7 +18,7 @@ pub const STORE_SIZE_MIN: u64 = 1 << 20;
 #[error("`{0}` is not a size; write a number and a unit, such as 512MiB, 4GiB or 2TB")]
 pub struct SizeTextError(String);
 
-/// From large to small in each family. Sizes are displayed in binary units.
+/// The binary units and then the decimal units, each from large to small. Only the binary units are used for output.
 const UNITS: [(&str, u64); 9] = [
     ("TiB", 1 << 40),
     ("GiB", 1 << 30),

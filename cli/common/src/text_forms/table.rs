@@ -1,4 +1,4 @@
-//! Text in columns, and foreign text without control characters.
+//! Renders text tables, and removes control characters from untrusted text.
 
 use std::fmt::Write as _;
 
@@ -7,13 +7,16 @@ use super::wrap::{LINE_WIDTH, columns, wrapped};
 /// Placeholder for an unknown value.
 pub const UNKNOWN: &str = "-";
 
-/// Columns are narrowed to the width of a time first, and only then to that of a date. Sizes stay on one line.
+/// Minimum column widths for a table that is too wide. Columns first shrink to the width of a timestamp (19), and only
+/// then to that of a date (10). Both are wide enough for a size in bytes.
 const LEAST_WIDTHS: [usize; 2] = [19, 10];
 const GAP: &str = "  ";
-/// If breaks at spaces do not suffice, a long name breaks after one of these. A digest has none.
+/// If wrapping at spaces is not enough, a long name is wrapped after one of these characters. Digests contain none of
+/// them, so they stay whole.
 const NAME_SEPARATORS: [char; 2] = ['/', '-'];
 
-/// Aligns columns to their widest cell. If the table is wider than [`LINE_WIDTH`], its widest cells continue on further lines.
+/// Aligns columns to their widest cell. If the table is wider than [`LINE_WIDTH`], its widest cells continue on further
+/// lines.
 pub fn aligned(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let head = head.iter().map(|cell| (*cell).to_owned()).collect();
     let rows: Vec<Vec<String>> = std::iter::once(head).chain(rows).collect();
@@ -55,7 +58,8 @@ fn widths(rows: &[Vec<String>]) -> Vec<usize> {
     };
     let mut widths = longest_parts(&['\n']);
     let words = longest_parts(&['\n', ' ']);
-    // The separator stays with the part before it.
+    // The minimum column widths if names are wrapped at `/` or `-`. One character is added for that separator, which
+    // stays at the end of the line.
     let parts = longest_parts(&[&['\n', ' '][..], &NAME_SEPARATORS].concat()).iter().map(|width| width + 1).collect();
     let [time, date] = LEAST_WIDTHS;
     for (least, unbroken) in [(time, &words), (date, &words), (time, &parts)] {
@@ -69,7 +73,8 @@ fn widths(rows: &[Vec<String>]) -> Vec<usize> {
     widths
 }
 
-/// Replaces the control characters of foreign text, which could move the terminal's cursor.
+/// Makes untrusted text safe to print: replaces control characters, which could move the terminal's cursor. An empty
+/// text becomes `-`.
 pub fn shown(text: &str) -> String {
     if text.is_empty() { UNKNOWN.to_owned() } else { text.replace(char::is_control, "?") }
 }

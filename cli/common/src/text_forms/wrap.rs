@@ -1,18 +1,19 @@
 //! Breaks long lines at spaces. A word is never broken, so that names and digests can be copied.
 
-/// The columns that tables and help texts fit in.
+/// The maximum width of tables and help texts, in characters.
 pub const LINE_WIDTH: usize = 120;
 
-/// A line of prose of this length was broken by hand, and continues on the next one.
+/// A help text line of at least this many characters is assumed to be part of a paragraph that continues on the next
+/// line. The two lines are joined before the text is wrapped again.
 const FULL_LINE: usize = 100;
 
-/// The columns that a text takes, without the escape sequences of its styles.
+/// The width of a text on a terminal, in characters. ANSI escape sequences for styles do not count.
 pub(super) fn columns(text: &str) -> usize {
     let styles = text.split('\u{1b}').skip(1).filter_map(|rest| rest.chars().position(|char| char == 'm'));
     text.chars().count() - styles.map(|end| end + 2).sum::<usize>()
 }
 
-/// The lines of a text. There is at least one. A command in backticks stays on one line if it fits.
+/// Wraps a text at `width` columns, and returns at least one line. A command in backticks stays on one line if it fits.
 pub fn wrapped(text: &str, width: usize) -> Vec<String> {
     let mut lines = Vec::new();
     for mut rest in text.split('\n') {
@@ -29,7 +30,8 @@ pub fn wrapped(text: &str, width: usize) -> Vec<String> {
     lines
 }
 
-/// Wraps a help text. The description of an option or a command continues below its first word.
+/// Wraps a help text to the line width. The description of an option or a command gets a hanging indent, aligned with
+/// the description's first word.
 pub fn wrapped_help(help: &str) -> String {
     let is_prose = |line: &str| !line.is_empty() && !line.starts_with(' ');
     let lines: Vec<&str> = help.lines().collect();

@@ -15,18 +15,21 @@ use super::storage_options::{
     AzureOptions, GcsOptions, RedirectMode, RedirectOptions, RegionBucket, S3Options, StorageOptions, is_default,
 };
 
-/// Minimum expiry of a signed URL: clocks differ, and a client may wait for a free connection.
+/// The shortest allowed validity of a signed bucket URL to which clients are redirected. It allows for clock skew, and
+/// for a client that waits for a free connection before it follows the redirect.
 const REDIRECT_EXPIRY_MIN: Duration = Duration::from_secs(10);
-/// Maximum expiry. S3 signs for at most seven days, but a leaked URL should expire earlier.
-const REDIRECT_EXPIRY_MAX: Duration = Duration::from_secs(24 * 3600);
+/// The longest allowed validity of a signed bucket URL. S3 would allow seven days, but a leaked URL should expire
+/// sooner.
+const REDIRECT_EXPIRY_MAX: Duration = Duration::from_hours(24);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StorageSettings {
-    /// `None`: blobs are in the data directory.
+    /// The bucket for blobs. `None` if blobs are stored in a directory.
     pub(crate) bucket: Option<Cloud>,
-    /// `None`: no client is redirected.
+    /// Which clients are redirected to signed URLs of the bucket. `None` if redirects are off.
     pub(crate) redirects: Option<Redirects>,
-    /// Buckets of other regions. Blobs are copied from there before an upstream is asked.
+    /// The buckets of the cluster's other regions. A missing blob is copied from one of them, if possible, instead of
+    /// being downloaded from its upstream.
     pub(crate) regions: BTreeMap<RegionId, Cloud>,
 }
 

@@ -1,4 +1,5 @@
-//! The requests that identity providers and claim rules have in common.
+//! The shared implementation of two admin-only Terraform resources: `roadstead_identity_provider` and
+//! `roadstead_claim_rule`.
 
 use async_trait::async_trait;
 use roadstead_api::endpoints::{Endpoint, Request};
@@ -9,7 +10,8 @@ use crate::lifecycle::{Resource, Server};
 use crate::schema::Schema;
 use crate::values::Object;
 
-/// A resource for admins whose objects are created and replaced with their settings as they are.
+/// A generic resource that only admins may manage. Its Terraform attributes are sent unchanged as the body of the
+/// create and replace requests.
 pub(super) struct AdminCollection<Fields, Response> {
     pub(super) list: Request<Vec<Response>>,
     pub(super) show: Endpoint<u64, (), Response>,

@@ -1,4 +1,4 @@
-//! `roadstead_claim_rule`.
+//! The resource `roadstead_claim_rule`, which gives CI jobs a group and a role by the claims of their ID tokens.
 
 use roadstead_api::{ClaimRule, ClaimRuleSpec, spec, v1};
 
@@ -17,7 +17,9 @@ pub(super) const RESOURCE: AdminCollection<ClaimRuleSpec, ClaimRule> = AdminColl
 fn schema() -> Schema {
     let mut attributes = Attribute::all_of(&spec::CLAIM_RULE, "The ID of the claim rule.");
     for attribute in &mut attributes {
-        // Terraform deletes a provider or a group before it updates a rule that named it. It deletes a replaced rule first.
+        // A change of the referenced identity provider or group replaces the rule. With an in-place update, Terraform
+        // would delete the old provider or group while the rule still refers to it. With a replacement, it deletes the
+        // old rule first.
         attribute.replaces = matches!(attribute.value_type, Type::Id(_));
     }
     Schema {

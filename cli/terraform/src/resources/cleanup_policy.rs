@@ -1,4 +1,4 @@
-//! `roadstead_cleanup_policy`.
+//! The resource `roadstead_cleanup_policy`: a group's policy for deleting old cache entries.
 
 use async_trait::async_trait;
 use roadstead_api::{GroupName, spec, v1, v4};
@@ -20,14 +20,15 @@ fn with_id(mut policy: Object) -> Object {
 impl Resource for CleanupPolicy {
     fn schema(&self) -> Schema {
         let group = Attribute::required("group_id", Type::Id("group"), "The group.").replaces();
-        // The API creates a disabled policy, as its contract requires. A policy that is written down is meant to run.
+        // `enabled` defaults to true here, although the API, like GitLab's, defaults to false. A user who declares a
+        // policy in Terraform wants it to run.
         let settings = spec::CLEANUP_POLICY
             .iter()
             .map(Attribute::from)
             .map(|one| if one.name == "enabled" { one.default(true) } else { one });
         Schema {
             name: "cleanup_policy",
-            description: "Deletes the cached images of a group that were not used for some days. A group has at most one policy.",
+            description: "Evicts the cached images of a group that were not used for some days, except for pinned, held and protected ones. A group has at most one policy.",
             attributes: [group].into_iter().chain(settings).chain([Attribute::id("The ID of its group.")]).collect(),
         }
     }

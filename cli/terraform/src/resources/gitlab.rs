@@ -1,4 +1,4 @@
-//! `roadstead_gitlab`.
+//! The resource `roadstead_gitlab`: the GitLab instance whose CI job tokens the server accepts.
 
 use async_trait::async_trait;
 use roadstead_api::{spec, v1};
@@ -9,7 +9,7 @@ use crate::lifecycle::{Resource, Server, check_absent};
 use crate::schema::{Attribute, Schema};
 use crate::values::Object;
 
-/// A server has one GitLab instance.
+/// The fixed ID of this resource. A server has at most one GitLab instance, and the API gives it no ID.
 const ID: u64 = 1;
 
 pub(super) struct GitLab;

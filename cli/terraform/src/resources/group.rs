@@ -1,4 +1,4 @@
-//! `roadstead_group`.
+//! The resource and the data source `roadstead_group`.
 
 use async_trait::async_trait;
 use roadstead_api::{GroupName, spec, v1};
@@ -36,7 +36,8 @@ impl Resource for Group {
         server.get(v1::SHOW_GROUP.id(GroupName::Id(id))).await
     }
 
-    /// A replacement would delete all registries, upstreams and tokens of the group.
+    /// Refuses a change of `path`. Groups cannot be renamed, and replacing the group would delete all its registries,
+    /// upstreams and tokens.
     fn check_plan(&self, prior: Option<&Object>, planned: &Values, _config: &Values) -> Result<(), Failure> {
         match (prior, planned.known.get("path")) {
             (Some(prior), Some(path)) if prior.get("path") != Some(path) => Err(Failure::invalid(

@@ -1,4 +1,4 @@
-//! `roadstead_identity_provider`.
+//! The resource `roadstead_identity_provider`: an issuer of ID tokens with which CI jobs sign in.
 
 use roadstead_api::{IdentityProvider, IdentityProviderSpec, spec, v1};
 

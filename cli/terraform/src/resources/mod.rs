@@ -15,7 +15,7 @@ use crate::failure::Failure;
 use crate::lifecycle::Resource;
 use crate::schema::Schema;
 
-/// Each resource comes after those that it refers to.
+/// All resource types. Each comes after the types that it refers to, because the export writes them in this order.
 pub(super) const RESOURCES: [&dyn Resource; 9] = [
     &group::Group,
     &upstream::Upstream,
@@ -28,7 +28,7 @@ pub(super) const RESOURCES: [&dyn Resource; 9] = [
     &gitlab::GitLab,
 ];
 
-/// Finds an object of a resource by the required attributes of its schema.
+/// A Terraform data source, which looks up an existing object of `resource` by the required attributes of `schema`.
 pub(super) struct DataSource {
     pub(super) resource: &'static dyn Resource,
     pub(super) schema: fn() -> Schema,

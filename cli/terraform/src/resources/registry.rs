@@ -1,4 +1,4 @@
-//! `roadstead_registry`, with its links.
+//! The resource `roadstead_registry`: a virtual registry with its ordered list of upstreams.
 
 use async_trait::async_trait;
 use roadstead_api::{GroupName, Role, Rule, UpstreamOrder, spec, v1, v4};
@@ -22,8 +22,9 @@ fn upstream_ids(object: &Object) -> Vec<Value> {
     field(object, "upstream_ids").as_array().cloned().unwrap_or_default()
 }
 
-/// The upstreams of other groups that an admin has added beside those of a team's code, each with its index. The team could not add
-/// them again.
+/// Returns the upstreams that the registry has on the server, that belong to other groups, and that are not in `known`.
+/// Each comes with its index in the registry's list. Only an admin can add such an upstream, so an apply with a
+/// non-admin token must not remove it. Empty if the caller is an admin.
 async fn added_by_admin(
     server: &Server<'_>,
     registry: &Object,
@@ -60,7 +61,9 @@ fn rules(value: &Value) -> Vec<Rule> {
     serde_json::from_value(value.clone()).unwrap_or_default()
 }
 
-/// An import, which has no state yet, takes all rules.
+/// Hides from Terraform the rules that `roadstead tag pin` and `roadstead tag release` have added, so that they do not
+/// show as drift: removes them from `actual` unless they are in `state`. During an import there is no state yet, and
+/// all rules are kept.
 fn without_manual_rules(state: &Value, mut actual: Value) -> Value {
     if let (true, Value::Array(items)) = (state.is_array(), &mut actual) {
         let declared = rules(state);
@@ -71,7 +74,8 @@ fn without_manual_rules(state: &Value, mut actual: Value) -> Value {
     actual
 }
 
-/// The rules to send, if they differ from those of the server.
+/// Computes the image rules to send for a registry: those in the Terraform configuration, plus those that
+/// `roadstead tag` has added by hand. `None` if the rules on the server need no change.
 fn new_rules(registry: &Object, prior: &Object, settings: &Object) -> Option<Vec<Rule>> {
     let [current, before, declared] = [registry, prior, settings].map(|object| rules(field(object, "rules")));
     let (manual, managed): (Vec<_>, Vec<_>) =
@@ -134,7 +138,9 @@ impl Resource for Registry {
         server.send(v4::CREATE_REGISTRY.id(group).unchecked_fields(names(settings))).await
     }
 
-    /// Anonymous pulls are closed before the upstreams change, and opened afterwards.
+    /// Applies the registry settings that the create request cannot carry. If anonymous pulls are to be disabled, that
+    /// happens before the upstreams change. If they are to be enabled, that happens afterwards. No upstream is thus
+    /// exposed unintentionally in between.
     async fn complete(&self, server: &Server<'_>, created: &Object, settings: &Object) -> Result<Object, Failure> {
         let id = id(created, "id");
         let mut registry = existing(self, server, id).await?;
@@ -176,7 +182,8 @@ impl Resource for Registry {
         self.complete(server, prior, settings).await
     }
 
-    /// The API would delete the upstreams that only this registry uses. They are resources of their own.
+    /// Removes all upstreams from the registry before deleting it. Otherwise the API would also delete the upstreams
+    /// that only this registry uses, which are separate Terraform resources.
     async fn delete(&self, server: &Server<'_>, id: u64) -> Result<(), Failure> {
         if self.read(server, id).await?.is_some() {
             let none = UpstreamOrder { upstream_ids: Vec::new(), open_shared_upstreams: None };

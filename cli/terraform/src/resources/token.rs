@@ -1,4 +1,4 @@
-//! `roadstead_token`.
+//! The resource `roadstead_token`: an access token for pulls and for the management API.
 
 use async_trait::async_trait;
 use roadstead_api::{Role, Time, TokenSpec, spec, v1};
@@ -52,7 +52,8 @@ Attribute::of(&spec::TOKEN, "expires_at").replaces(),
         server.get(v1::SHOW_TOKEN.id(id)).await
     }
 
-    /// Terraform revokes a replaced token before the server would refuse the new one.
+    /// Fails the plan if it would create a token whose `expires_at` is in the past. The server would reject the token
+    /// too, but only during the apply, when Terraform may already have revoked the token that it replaces.
     fn check_plan(&self, prior: Option<&Object>, planned: &Values, _config: &Values) -> Result<(), Failure> {
         let expires_at = field(&planned.known, "expires_at").as_str().and_then(Time::parse);
         let has_expired = expires_at.is_some_and(|at| at <= SystemClock.now());

@@ -1,4 +1,5 @@
-//! `roadstead_upstream`, with its rules.
+//! The resource `roadstead_upstream`: a remote registry that images are fetched from, with its credentials and its
+//! allow and deny rules.
 
 use async_trait::async_trait;
 use roadstead_api::{spec, v1, v4};
@@ -9,7 +10,7 @@ use crate::lifecycle::{Resource, Server};
 use crate::schema::{Attribute, Schema, Type};
 use crate::values::{Object, Values, field};
 
-/// A change of one of these attributes sends the password.
+/// If one of these attributes changes, the update has to send the password again.
 const BOUND_TO_PASSWORD: [&str; 6] = ["url", "token_host", "auth", "auth_as", "username", "password_wo_version"];
 
 pub(super) struct Upstream;
@@ -47,13 +48,15 @@ fn has_username(settings: &Object) -> bool {
     field(settings, "username").as_str().is_some_and(|username| !username.is_empty())
 }
 
-/// The server removes the stored password with a new address, and never returns it for a comparison.
+/// Whether a request has to include the password. The server never returns the password for a comparison, and discards
+/// it when the URL changes, so this is decided by the attributes in `BOUND_TO_PASSWORD`.
 fn sends_password(prior: Option<&Object>, settings: &Object) -> bool {
     let is_unchanged = |prior| BOUND_TO_PASSWORD.iter().all(|name| field(prior, name) == field(settings, name));
     has_username(settings) && !prior.is_some_and(is_unchanged)
 }
 
-/// The fields of a request. The API keeps a field that is null, and clears one that is empty.
+/// Builds the body of a create or update request. The API leaves a null field unchanged, and clears a field that is
+/// empty.
 fn fields(prior: Option<&Object>, settings: &Object) -> Object {
     let mut fields = settings.clone();
     let password = fields.remove("password_wo").unwrap_or_default();
@@ -64,7 +67,9 @@ fn fields(prior: Option<&Object>, settings: &Object) -> Object {
     if sends_password(prior, settings) {
         fields.insert("password".to_owned(), password);
     } else if has_username(settings) {
-        // If one of them was changed by hand after the plan, sending it would remove the password or give it to another user.
+        // The URL, the token host and the user name are sent only together with the password. If one of them was
+        // changed on the server after the plan, sending the old value would discard the stored password, or pair it
+        // with another user name.
         fields.remove("url");
         fields.remove("token_host");
         fields.remove("username");
@@ -89,7 +94,8 @@ impl Resource for Upstream {
     }
 
     fn check_plan(&self, prior: Option<&Object>, planned: &Values, config: &Values) -> Result<(), Failure> {
-        // Terraform plans again when the values are known.
+        // The password is not validated while the URL or a credential attribute is still unknown. Terraform plans again
+        // once the values are known.
         if BOUND_TO_PASSWORD.iter().any(|name| planned.unknown.contains_key(*name)) {
             return Ok(());
         }
@@ -127,7 +133,9 @@ impl Resource for Upstream {
         server.send(v1::UPDATE_UPSTREAM.id(id).unchecked_fields(fields.into())).await
     }
 
-    /// Terraform deletes an upstream before it changes the registries that used it, and that change may fail.
+    /// Deletes the upstream, unless a registry still depends on it: a registry of another group, or one in which the
+    /// upstream reserves image names (`owns`). The check is needed because Terraform deletes an upstream before it
+    /// updates the registries that used it, and that update may fail.
     async fn delete(&self, server: &Server<'_>, id: u64) -> Result<(), Failure> {
         let upstream = self.read(server, id).await?.unwrap_or_default();
         for link in field(&upstream, "registry_upstreams").as_array().into_iter().flatten() {

@@ -1,4 +1,4 @@
-//! `roadstead_warm_up`.
+//! The resource `roadstead_warm_up`: the images that a virtual registry downloads regularly, before clients pull them.
 
 use async_trait::async_trait;
 use roadstead_api::{spec, v1};
@@ -13,7 +13,8 @@ use crate::values::{Object, field, id};
 pub(super) struct WarmUp;
 
 impl WarmUp {
-    /// A warm-up has the ID, the group and the time of creation of its registry.
+    /// Reads the list of images that a registry pre-downloads regularly. The API gives that list no identity of its
+    /// own, so the result has the ID, the group and the creation time of the registry.
     async fn of_registry(&self, server: &Server<'_>, mut registry: Object) -> Result<Option<Object>, Failure> {
         let id = id(&registry, "id");
         let warm_up = server.get(v1::SHOW_WARM_UP.id(id)).await?.filter(|warm_up| !is_empty(field(warm_up, "images")));
@@ -22,12 +23,13 @@ impl WarmUp {
     }
 }
 
-/// The API reports a registry without a warm-up as an empty list.
+/// Whether the list of images is empty or missing. That is how the API reports that a registry pre-downloads no images.
 fn is_empty(images: &Value) -> bool {
     images.as_array().is_none_or(Vec::is_empty)
 }
 
-/// Not a pasted command, which the API accepts too. It may contain a password.
+/// Whether the text is a plain image name. The API also accepts a pasted pull command, but the provider does not,
+/// because a command may contain a password.
 fn is_image(text: &str) -> bool {
     without_command(text) == text && text.parse::<ImageReference>().is_ok()
 }

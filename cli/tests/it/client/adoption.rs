@@ -1,6 +1,6 @@
 //! `adoption` and `rule try`, after a real pull.
 
-use roadstead_loadtest::registry::{Config, Upstream};
+use roadstead_synthetic::registry::{Config, Upstream};
 use serde_json::json;
 
 use super::console::Console;

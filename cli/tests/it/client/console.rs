@@ -91,7 +91,7 @@ pub(super) fn said(mut command: Command) -> CommandOutput {
     }
 }
 
-/// The same, with text on standard input.
+/// Runs a command to its end, with `input` on its standard input.
 pub(super) fn run_with_input(mut command: Command, input: &str) -> CommandOutput {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();

@@ -1,6 +1,6 @@
 //! Tests `apply` and `export`.
 
-use roadstead_loadtest::registry::{Auth, Credentials};
+use roadstead_synthetic::registry::{Auth, Credentials};
 
 use super::console::{Console, said};
 

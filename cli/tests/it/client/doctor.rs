@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
-use roadstead_loadtest::registry::{Auth, Credentials};
+use roadstead_synthetic::registry::{Auth, Credentials};
 
 use super::console::{CommandOutput, Console, said};
 use crate::world::{REPOSITORY, TAG};
@@ -58,7 +58,7 @@ async fn doctor_warns_about_a_private_upstream_until_it_owns_its_names() {
     assert!(console.doctor(&[]).out.contains("list its images in `owns`"));
     run(&["upstream", "update", "1", "--owns", "platform/**"]);
     assert!(!console.doctor(&[]).out.contains("`owns`"));
-    assert!(run(&["cache", "explain", "library/nginx:1"]).contains("not asked: it owns other names"));
+    assert!(run(&["image", "explain", "library/nginx:1"]).contains("not asked: it owns other names"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -170,7 +170,7 @@ async fn doctor_verifies_a_pull_from_a_shared_upstream_with_the_token_of_a_reade
         said(command)
     };
     let image = format!("{REPOSITORY}:{TAG}");
-    let explained = as_reader(&["cache", "explain", &image]).out;
+    let explained = as_reader(&["image", "explain", &image]).out;
     assert!(explained.contains("belongs to another group") && !explained.contains("not stored"), "{explained}");
     let told = as_reader(&["doctor", "--pull", &image]);
     assert_eq!(told.code, Some(0), "{told:?}");
@@ -196,7 +196,7 @@ async fn all_commands_say_that_an_upstream_refuses_its_password() {
         &["upstream", "list", "--registry", "default"],
         &["upstream", "show", "default/hub"],
         &["registry", "show", "default"],
-        &["cache", "explain", "never/pulled:1"],
+        &["image", "explain", "never/pulled:1"],
     ] {
         let told = console.does(args);
         assert!(told.contains(sentence), "{args:?}: {told}");

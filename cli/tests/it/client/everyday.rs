@@ -1,6 +1,6 @@
 //! The commands of a first day, their defaults, and the width of their output.
 
-use roadstead_loadtest::registry::{Auth, Config, Credentials, Upstream};
+use roadstead_synthetic::registry::{Auth, Config, Credentials, Upstream};
 
 use super::console::Console;
 use crate::world::{REPOSITORY, TAG};
@@ -16,12 +16,12 @@ async fn a_pull_shows_in_the_status_and_in_lists_that_fit_the_terminal() {
     assert_eq!(console.json(&["image", "list", "demo"])[0]["image"], REPOSITORY);
     assert!(!console.does(&["cache", "list", "--search", "demo"]).contains("blob"));
 
-    for command in ["status", "images", "upstream list", "cache list --layers", "audit", "--help", "help serve"] {
+    for command in ["status", "image list", "upstream list", "cache list --layers", "audit", "--help", "help serve"] {
         let text = console.does(&command.split(' ').collect::<Vec<_>>());
         assert!(text.lines().all(|line| line.chars().count() <= 120), "{text}");
     }
     assert!(console.fails(1, &["image", "delete", REPOSITORY, "--registry", "empty"]).contains("not cached"));
-    console.does(&["cache", "delete", REPOSITORY, "--registry", "default"]);
+    console.does(&["image", "delete", REPOSITORY, "--registry", "default"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,7 +1,7 @@
 //! An image has the same names in all commands, and a name that cannot be read stops no other.
 
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Auth, Config, Credentials, Fault, Upstream};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Auth, Config, Credentials, Fault, Upstream};
 
 use super::console::{Console, run_with_input};
 
@@ -28,13 +28,13 @@ async fn all_commands_accept_all_names_of_an_image() {
         &[&bare],
     ];
     for name in names {
-        let run = |command: &str| console.does(&[&["cache", command], name].concat());
+        let run = |command: &str| console.does(&[&["image", command], name].concat());
         assert!(run("warm").contains(image.digest()), "{name:?}");
         let search = ["cache", "list", "--search", &name.join(" ")];
         console.until(|| console.does(&search).contains("local     library/nginx:1.27")).await;
         assert!(run("explain").contains(image.digest()), "{name:?}");
         run("delete");
-        assert!(run("explain").contains("deleted by token:admin at"), "{name:?}");
+        assert!(run("explain").contains("was deleted from the cache.\nBy admin (token)"), "{name:?}");
         assert_eq!(console.does(&["cache", "list", "--layers"]), "Nothing is cached.\n", "{name:?}");
     }
 }
@@ -47,26 +47,26 @@ async fn a_tag_that_a_new_password_made_stale_has_no_date_in_the_future() {
         console.does(&["upstream", "update", "local", "--username", "robot", "--password-file", &file]);
     };
     set_password("first");
-    console.does(&["cache", "warm", "nginx:1.27"]);
+    console.does(&["image", "warm", "nginx:1.27"]);
     set_password("second");
-    let explained = console.does(&["cache", "explain", "nginx:1.27"]);
-    assert!(explained.contains("to be checked again"), "{explained}");
+    let explained = console.does(&["image", "explain", "nginx:1.27"]);
+    assert!(explained.contains("the next pull checks it"), "{explained}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_warm_up_goes_on_after_what_it_cannot_read() {
     let (console, image) = with_nginx().await;
     let release = "steps: [{image: $(params.builder)}]\n---\nimage: nginx:1.27\n";
-    let told = run_with_input(console.command(&["cache", "warm", "-"]), release);
+    let told = run_with_input(console.command(&["image", "warm", "-"]), release);
     assert_eq!(told.code, Some(0), "{told:?}");
     assert!(told.out.contains(image.digest()) && told.err.contains("$(params.builder) is skipped"), "{told:?}");
 
-    let told = console.types(&["cache", "warm", "absent.yaml", "team/gone:1", "web:${TAG}", "nginx:1.27"]);
+    let told = console.types(&["image", "warm", "absent.yaml", "team/gone:1", "web:${TAG}", "nginx:1.27"]);
     assert!(told.out.contains(image.digest()) && told.err.contains("3 of 4 images could not be"), "{told:?}");
 
-    let told = console.types(&["cache", "warm", "--every", "24h", "web:${TAG}", "nginx:1.27"]);
+    let told = console.types(&["image", "warm", "--every", "24h", "web:${TAG}", "nginx:1.27"]);
     assert!(told.code == Some(1) && told.err.contains("web:${TAG} is left out"), "{told:?}");
-    assert_eq!(console.json(&["cache", "warm"])["images"], serde_json::json!(["nginx:1.27"]));
+    assert_eq!(console.json(&["image", "warm"])["images"], serde_json::json!(["nginx:1.27"]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -76,18 +76,18 @@ async fn commands_act_on_the_image_that_a_pull_gets_and_name_it() {
     hardened.push("nginx", "1.27", &Image::builder(8).layers(&[1000]).build());
     console.does(&["upstream", "add", "hardened", &hardened.url(), "--registry", "default"]);
 
-    let warmed = console.json(&["cache", "warm", "library/nginx:1.27", "nginx:1.27"]);
+    let warmed = console.json(&["image", "warm", "library/nginx:1.27", "nginx:1.27"]);
     assert_eq!([&warmed[1]["repository"], &warmed[1]["upstream"]], ["nginx", "hardened"]);
-    assert!(console.does(&["cache", "delete", "nginx:1.27"]).starts_with("nginx:1.27 of upstream hardened\n"));
-    assert_eq!(console.types(&["cache", "delete", "nginx:1.27"]).code, Some(1));
-    assert!(console.does(&["cache", "explain", "library/nginx:1.27"]).contains(official.digest()));
+    assert!(console.does(&["image", "delete", "nginx:1.27"]).starts_with("nginx:1.27 of upstream hardened\n"));
+    assert_eq!(console.types(&["image", "delete", "nginx:1.27"]).code, Some(1));
+    assert!(console.does(&["image", "explain", "library/nginx:1.27"]).contains(official.digest()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_warm_up_waits_out_a_short_rate_limit() {
     let (console, image) = with_nginx().await;
     console.world.upstream.set_faults([Fault::status(429, "TOOMANYREQUESTS").on_manifests().times(1)]);
-    assert!(console.does(&["cache", "warm", "library/nginx:1.27"]).contains(image.digest()));
+    assert!(console.does(&["image", "warm", "library/nginx:1.27"]).contains(image.digest()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -126,7 +126,7 @@ async fn the_advised_command_adds_the_upstream_for_a_host() {
         console.does(&["upstream", "add", name, "--registry", "1"]);
     }
     for host in ["docker.io", "quay.io", "mcr.microsoft.com", "ghcr.io", "gcr.io"] {
-        let told = console.types(&["cache", "warm", &format!("{host}/a/b:1"), "--registry", "ci"]);
+        let told = console.types(&["image", "warm", &format!("{host}/a/b:1"), "--registry", "ci"]);
         let text = format!("{}{}", told.out, told.err);
         let command = text.split('`').find_map(|part| part.strip_prefix("roadstead ")).expect(&text);
         let added = console.json(&command.split(' ').collect::<Vec<_>>());
@@ -140,11 +140,11 @@ async fn the_host_of_another_registry_is_not_taken_for_that_of_the_server() {
     console.does(&["registry", "create", "ci"]);
     console.does(&["upstream", "link", "local", "--registry", "ci"]);
     console.does(&["upstream", "add", "inner.example", "http://127.0.0.1:1", "--registry", "1", "--host-only", "true"]);
-    assert!(console.does(&["cache", "warm", "cache.example/ci/library/nginx:1.27"]).contains(image.digest()));
+    assert!(console.does(&["image", "warm", "cache.example/ci/library/nginx:1.27"]).contains(image.digest()));
     for host in ["gcr.io", "quay.io", "public.ecr.aws", "inner.example"] {
         let name = format!("{host}/ci/library/nginx:1.27");
-        console.fails(1, &["cache", "delete", &name]);
-        let told = console.types(&["cache", "warm", &name, "--registry", "ci"]);
+        console.fails(1, &["image", "delete", &name]);
+        let told = console.types(&["image", "warm", &name, "--registry", "ci"]);
         assert!(format!("{told:?}").contains(&format!("stands for {host}")), "{told:?}");
     }
 }
@@ -163,7 +163,7 @@ async fn a_warm_up_of_a_folder_names_what_it_leaves_out() {
     ] {
         std::fs::write(folder.path().join(name), text).unwrap();
     }
-    let told = console.types(&["cache", "warm", folder.path().to_str().unwrap()]);
+    let told = console.types(&["image", "warm", folder.path().to_str().unwrap()]);
     assert!(told.code == Some(0) && !told.err.contains("requirements"), "{told:?}");
     assert!(told.out.contains("The list may be incomplete"), "{told:?}");
     for text in ["build-${TARGETARCH}", "Dockerfile", "/assets/logo.png", "images.txt", "vendor"] {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use roadstead_loadtest::registry::{Authority, Config, Tls, Upstream};
+use roadstead_synthetic::registry::{Authority, Config, Tls, Upstream};
 
 use super::console::{Console, run_with_input, said};
 use crate::world::{REPOSITORY, TAG};
@@ -157,10 +157,9 @@ async fn rules_are_set_and_listed() {
     let set =
         console.does(&["upstream", "rules", "local", "--set", "allow library/**", "--set", "deny library/secret:1.*"]);
     assert!(set.contains("library/secret  1.*"), "{set}");
-    console.world.write("rules.toml", "[[rule]]\neffect = 'deny'\nimage = 'old/**'\nreason = 'moved'\n");
-    console.does(&["upstream", "rules", "local", "--file", "rules.toml"]);
+    console.does(&["upstream", "rules", "local", "--set", "deny old/**"]);
     let now = console.json(&["upstream", "rules", "local"]);
-    assert_eq!((now.as_array().unwrap().len(), &now[0]["reason"]), (1, &"moved".into()));
+    assert_eq!((now.as_array().unwrap().len(), &now[0]["image"]), (1, &"old/**".into()));
     console.does(&["upstream", "rules", "local", "--clear"]);
     assert_eq!(console.json(&["upstream", "rules", "local"]), serde_json::json!([]));
     let add = ["upstream", "add", "new", "http://127.0.0.1:1", "--registry", "1", "--rule", "deny old/**"];
@@ -200,7 +199,7 @@ async fn pulled_content_is_listed_until_it_is_deleted() {
         (entries.as_array().unwrap().len(), &entries[0]["relative_path"]),
         (1, &format!("{REPOSITORY}/manifests/{TAG}").into())
     );
-    console.does(&["cache", "delete", entries[0]["id"].as_str().unwrap()]);
+    console.does(&["image", "delete", entries[0]["id"].as_str().unwrap()]);
     assert_eq!(
         console.does(&["cache", "list", "local", "--layers"]),
         "Nothing is cached.\n",
@@ -211,34 +210,34 @@ async fn pulled_content_is_listed_until_it_is_deleted() {
     for image in [format!("{REPOSITORY}:{TAG}"), REPOSITORY.to_owned(), full] {
         console.world.pull(&console.roadstead, TAG).await;
         console.until(|| console.does(&search).contains(&name)).await;
-        console.does(&["cache", "delete", &image]);
+        console.does(&["image", "delete", &image]);
         assert_eq!(console.does(&["cache", "list", "local", "--layers"]), "Nothing is cached.\n");
-        assert!(console.fails(1, &["cache", "delete", &image]).contains("not cached"));
+        assert!(console.fails(1, &["image", "delete", &image]).contains("not cached"));
     }
     console.world.pull(&console.roadstead, TAG).await;
     console.until(|| console.does(&search).contains(&name)).await;
-    let error = console.fails(1, &["cache", "delete", "other/image", REPOSITORY, "another/image"]);
+    let error = console.fails(1, &["image", "delete", "other/image", REPOSITORY, "another/image"]);
     assert!(error.contains("not cached: other/image, another/image;"), "{error}");
     assert_eq!(console.does(&["cache", "list", "local", "--layers"]), "Nothing is cached.\n", "the others are deleted");
-    assert!(console.fails(1, &["cache", "delete", "No Image"]).contains("is no image"));
+    assert!(console.fails(1, &["image", "delete", "No Image"]).contains("is no image"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_image_is_explained_before_and_after_its_pull() {
     let console = Console::new().await;
     let image = format!("{REPOSITORY}:{TAG}");
-    let explained = console.does(&["cache", "explain", &image]);
-    assert!(explained.contains("not cached: the upstreams are asked in order"), "{explained}");
+    let explained = console.does(&["image", "explain", &image]);
+    assert!(explained.contains("is not cached."), "{explained}");
     console.world.pull(&console.roadstead, TAG).await;
-    let explains = |part: &str| console.does(&["cache", "explain", &image]).contains(part);
-    console.until(|| explains("fresh until") && explains("comes from  local")).await;
+    let explains = |part: &str| console.does(&["image", "explain", &image]).contains(part);
+    console.until(|| explains("fresh until") && explains("from “local”")).await;
     assert!(explains("Pulls need no token."), "this server listens on this machine only");
 
     console.does(&["upstream", "rules", "local", "--set", "deny never/pulled"]);
     let whole = format!("{}{image}", console.roadstead.prefix);
-    let explained = console.does(&["cache", "explain", &whole]);
-    assert!(explained.contains("fresh until") && explained.contains("comes from  local"), "{explained}");
-    assert!(console.fails(1, &["cache", "explain", "Not/An image"]).contains("such as library/alpine:3.20"));
+    let explained = console.does(&["image", "explain", &whole]);
+    assert!(explained.contains("fresh until") && explained.contains("from “local”"), "{explained}");
+    assert!(console.fails(1, &["image", "explain", "Not/An image"]).contains("such as library/alpine:3.20"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -251,12 +250,12 @@ async fn commands_use_the_group_of_the_token() {
         command.env("ROADSTEAD_TOKEN", token["token"].as_str().unwrap());
         said(command)
     };
-    let explained = theirs(&["cache", "explain", "library/demo"]);
+    let explained = theirs(&["image", "explain", "library/demo"]);
     assert_eq!(explained.code, Some(0), "{explained:?}");
     let made = theirs(&["registry", "create", "mine", "--output", "json"]);
     assert_eq!(made.code, Some(0), "{made:?}");
     assert_eq!(console.json(&["registry", "show", "mine"])["group_id"], token["group_id"]);
-    let several = theirs(&["cache", "explain", "library/demo"]);
+    let several = theirs(&["image", "explain", "library/demo"]);
     assert!(
         several.err.contains("there are several registries: `first`, `mine`; select one with --registry"),
         "{several:?}"

@@ -75,7 +75,7 @@ async fn invalid_arguments_are_refused_without_a_request() {
         (&["upstream", "test", "1", "--url", "http://127.0.0.1:9"], "with --upstream-url"),
         (&["upstream", "add", "quay", "--url", "http://127.0.0.1:9"], "after its name"),
         (&["status", "--token-file", "absent"], "absent: there is no such file"),
-        (&["cache", "unused", "--days", "30d"], "expected a whole number"),
+        (&["image", "list", "--limit", "30d"], "expected a whole number"),
         (&["adoption", "--weeks", "0"], "the least is 1"),
         (&["why", "--limit", "101"], "expected 1 to 100"),
         (&["apply", "-f", "absent.toml"], "cannot read absent.toml"),

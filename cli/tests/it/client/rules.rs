@@ -1,6 +1,6 @@
 //! `rule` and `tag`, and the rules of a registry in files.
 
-use roadstead_loadtest::image::Image;
+use roadstead_synthetic::image::Image;
 
 use super::console::Console;
 use crate::world::TAG;
@@ -13,7 +13,7 @@ async fn with_moved_tag() -> (Console, String) {
     console.world.pull(&console.roadstead, TAG).await;
     let newer = Image::builder(77).layers(&[100]).build();
     console.world.upstream.push("library/demo", TAG, &newer);
-    console.does(&["cache", "warm", IMAGE]);
+    console.does(&["image", "warm", IMAGE]);
     console.until(|| console.json(&["tag", "history", IMAGE])["history"][1].is_object()).await;
     (console, newer.digest().to_owned())
 }
@@ -59,7 +59,7 @@ async fn a_cooldown_is_added_explained_released_and_removed() {
     assert!(again.contains("in place of `cooldown ** 3d`"), "{again}");
     assert!(console.does(&["rule", "list"]).contains("1       cooldown ** 3d  poisoned releases"));
     assert_eq!(served(&console).await, console.world.image.digest());
-    assert!(console.does(&["cache", "explain", IMAGE]).contains(&format!("The newer image {newer} is held until")));
+    assert!(console.does(&["image", "explain", IMAGE]).contains(&format!("The newer image {newer} is held until")));
 
     console.does(&["tag", "release", IMAGE]);
     assert_eq!(served(&console).await, newer);
@@ -83,7 +83,7 @@ async fn a_warm_up_downloads_the_held_image_too() {
     console.does(&["rule", "add", "cooldown ** 3d"]);
     let held = Image::builder(78).layers(&[100]).build();
     console.world.upstream.push("library/demo", TAG, &held);
-    console.does(&["cache", "warm", IMAGE]);
+    console.does(&["image", "warm", IMAGE]);
     console.world.upstream.clear();
     let layer = console.world.get(&console.roadstead, &format!("blobs/{}", held.layers()[0].digest())).await;
     assert_eq!(layer.status(), 200);
@@ -93,6 +93,6 @@ async fn a_warm_up_downloads_the_held_image_too() {
 async fn deleting_a_replaced_name_deletes_the_tag_of_the_replacement() {
     let (console, _) = with_moved_tag().await;
     console.does(&["rule", "add", &format!("replace old/app:7 with {IMAGE}")]);
-    console.does(&["cache", "delete", "old/app:7"]);
+    console.does(&["image", "delete", "old/app:7"]);
     console.until(|| console.json(&["tag", "history", IMAGE])["history"][0].is_null()).await;
 }

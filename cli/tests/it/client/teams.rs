@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Auth, Config, Credentials, Upstream};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Auth, Config, Credentials, Upstream};
 
 use super::console::{Console, said};
 use crate::world::{REPOSITORY, TAG, World};
@@ -93,7 +93,6 @@ async fn errors_name_what_is_missing() {
         ("registry list --group 9", "group `9`", "group list"),
         ("upstream list --group a/b", "group `a/b`", "group list"),
         ("cache du --group team-a", "group `team-a`", "group list"),
-        ("cache unused --group team-a", "group `team-a`", "group list"),
         ("export --group team-a", "group `team-a`", "group list"),
         ("export --group 9", "group `9`", "group list"),
         ("registry delete 9", "registry `9`", "registry list"),
@@ -118,7 +117,7 @@ async fn a_team_is_told_which_group_manages_a_shared_upstream() {
     for command in [&["upstream", "update", "local", "--on-error", "next"][..], &["cache", "list", "local"]] {
         assert!(theirs(command).err.contains("upstream `local` belongs to group `default`"), "{command:?}");
     }
-    for command in [&["cache", "list"][..], &["cache", "du"], &["cache", "delete", REPOSITORY]] {
+    for command in [&["cache", "list"][..], &["cache", "du"], &["image", "delete", REPOSITORY]] {
         let told = theirs(command);
         assert!(format!("{}{}", told.out, told.err).contains("leaves out `local` of group `default`"), "{told:?}");
     }

@@ -15,14 +15,11 @@ async fn each_question_is_answered_in_a_sentence() {
 
     for (arguments, start) in [
         (&["savings", "--by", "registry", "--price-per-gb", "0.09"][..], "The cache saved "),
-        (&["over-time", "--step", "hour", "--by", "upstream", "--from", "2h"], "Clients received "),
         (&["pull-limit", "--upstream", "1"], "anonymous caused 1 of 1 manifest download from upstream "),
-        (&["faults"], "No upstream failed for the registries that this token sees between "),
-        (&["rules", "--registry", "default"], "Rules refused 0 pulls between "),
         (&["savings", "--to", "2020-01-01"], "Nothing was served or downloaded between "),
     ] {
         let text = console.does(&[&["usage"][..], arguments].concat());
         assert!(text.starts_with(start), "{arguments:?}: {text}");
     }
-    assert!(console.fails(64, &["usage", "faults", "--from", "yesterday"]).contains("write a date"));
+    assert!(console.fails(64, &["usage", "savings", "--from", "yesterday"]).contains("write a date"));
 }

@@ -24,7 +24,8 @@ impl Page {
     fn new() -> Self {
         // Below the range of ephemeral ports, where the system could take a port that is free here.
         static PAGES: AtomicU32 = AtomicU32::new(0);
-        let first = (std::process::id() + 100 * PAGES.fetch_add(1, Ordering::Relaxed)) % 6_000;
+        // Tests may run as processes with consecutive IDs.
+        let first = (37 * std::process::id() + 100 * PAGES.fetch_add(1, Ordering::Relaxed)) % 6_000;
         let mut free = (10_000..16_000)
             .cycle()
             .skip(first as usize)
@@ -100,7 +101,9 @@ fn the_documented_commands_create_a_cluster() {
     let page = Page::new();
     assert!(page.run(&["certificates"]).contains("Issued a certificate of the role admin"));
     let nodes = page.start("nodes");
-    nodes.iter().for_each(|node| drop(node.printed_line("  roadstead cluster add")));
+    for node in nodes.iter() {
+        node.printed_line("  roadstead cluster add");
+    }
     let said = page.run(&["members"]);
     for part in ["Initialized cluster ", "Node 2 is a voter now.", "Node 3 is a voter now.", "No gateway is connected."]
     {
@@ -128,7 +131,9 @@ fn the_documented_commands_create_a_cluster() {
     let output = page.shell(&format!("{exports}\n{}", page.commands("commands: backup").join("\n"))).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert!(page.directory().join("metadata.snapshot").exists());
-    gateways.into_iter().chain(nodes).for_each(|process| drop(process.stop()));
+    for process in gateways.into_iter().chain(nodes) {
+        process.stop();
+    }
 }
 
 #[test]
@@ -167,7 +172,9 @@ async fn serve_grows_into_a_cluster_with_its_address_its_token_and_its_cache() {
     let start = |command: &str| Roadstead::spawn(page.shell(&format!("exec {command}")));
     let (first, gateway) = (start(first), start(&format!("{gateway} --anonymous-pull true")).until_it_serves());
     let others: Vec<_> = page.commands("background: nodes")[1..].iter().map(|command| start(command)).collect();
-    others.iter().for_each(|node| drop(node.printed_line("  roadstead cluster add")));
+    for node in others.iter() {
+        node.printed_line("  roadstead cluster add");
+    }
     let mut script = page.commands("commands: members");
     script.retain(|command| command != "roadstead cluster init");
     let succeeds = |script: &str| {
@@ -179,7 +186,9 @@ async fn serve_grows_into_a_cluster_with_its_address_its_token_and_its_cache() {
     first.stop();
     succeeds(&format!("roadstead token create after --url http://{listen} --token-file roadstead-data/admin-token"));
     world.pull(&gateway, TAG).await;
-    [gateway].into_iter().chain(others).for_each(|process| drop(process.stop()));
+    for process in [gateway].into_iter().chain(others) {
+        process.stop();
+    }
     let refused = start("roadstead serve --listen 127.0.0.1:0 --admin-listen 127.0.0.1:0").ended().logged;
     assert!(refused.contains("belongs to a cluster of several nodes"), "{refused}");
 }

@@ -24,7 +24,7 @@ async fn an_image_that_was_deleted_after_the_snapshot_is_stored_again_by_the_nex
     world.pull(&gateway, TAG).await;
     world.until_recorded(&gateway).await;
     cluster.ask(&node, &["snapshot", "--out", "snapshot"]);
-    run(&["cache", "delete", &format!("{REPOSITORY}:{TAG}")]);
+    run(&["image", "delete", &format!("{REPOSITORY}:{TAG}")]);
     let until = Instant::now() + TIMEOUT;
     while !files(&world.path("blobs/sha256")).is_empty() {
         assert!(Instant::now() < until, "the objects are deleted");

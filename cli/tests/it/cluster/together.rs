@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use roadstead_loadtest::registry::Fault;
+use roadstead_synthetic::registry::Fault;
 
 use super::world::Cluster;
 use crate::world::{REPOSITORY, TAG};
@@ -119,7 +119,7 @@ async fn a_gateway_explains_a_pull_that_has_just_failed_at_another_one() {
     let image = format!("{REPOSITORY}:{TAG}");
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
-        let mut explain = command(&cluster.world.path(""), &["cache", "explain", &image, "--url", &here.url]);
+        let mut explain = command(&cluster.world.path(""), &["image", "explain", &image, "--url", &here.url]);
         let said = String::from_utf8(explain.env("ROADSTEAD_TOKEN", ADMIN).output().unwrap().stdout).unwrap();
         if said.contains("at gateway gw-b)") && said.contains("upstream `local` fails: responded with 500") {
             break;

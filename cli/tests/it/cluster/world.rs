@@ -38,7 +38,7 @@ impl Cluster {
         command
     }
 
-    /// The same, with pulls that need no token.
+    /// A gateway with the shared directory and the upstream of this world, which allows pulls without a token.
     pub(crate) fn gateway(&self, name: &str, nodes: &[&NodeProcess]) -> Command {
         let mut command = self.private_gateway(name, nodes);
         command.args(["--anonymous-pull", "true"]);

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_base::metadata::GrpcMeta;
-use roadstead_base::metadata::configuration_watch::Snapshots;
 use roadstead_base::secrets::encryption::Keyring;
+use roadstead_metadata::GrpcMeta;
+use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_node::testing::cluster::{address, next_poll};
 use roadstead_proto::cache::entry::{EntryRef, TagKey};
 use roadstead_proto::clock::{Clock as _, RuntimeClock, SystemClock};
@@ -18,7 +18,6 @@ use roadstead_proto::metadata::outcome::{Change, Changed, WatchEvent};
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore, Watch};
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use super::wire::ConnectionState;
 use super::world::Nodes;
@@ -284,8 +283,7 @@ async fn a_gateway_detects_nodes_without_a_quorum() {
     let keyring = Arc::new(Keyring::generate().unwrap());
     let clock = Arc::new(RuntimeClock::at(SystemClock.now()));
     let snapshots = Arc::new(Snapshots::load(Arc::new(client), keyring, clock).await.unwrap());
-    let stop = CancellationToken::new();
-    let following = tokio::spawn(Arc::clone(&snapshots).watch(|_| {}, stop.clone()));
+    let following = tokio::spawn(Arc::clone(&snapshots).watch(|_| {}));
     let until = async |what: &str, holds: &dyn Fn(Duration) -> bool| {
         let wait = async {
             while !holds(snapshots.disconnected_for()) {
@@ -301,8 +299,7 @@ async fn a_gateway_detects_nodes_without_a_quorum() {
     until("nothing is heard", &|cut_off| cut_off > limits::WATCH_SILENCE_MAX * 5 / 2).await;
     nodes.cluster.heal();
     until("the nodes are heard again", &|cut_off| cut_off < limits::WATCH_SILENCE_MAX).await;
-    stop.cancel();
-    following.await.unwrap();
+    following.abort();
 }
 
 #[tokio::test(start_paused = true)]

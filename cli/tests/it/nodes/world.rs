@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use roadstead_base::metadata::GrpcMeta;
+use roadstead_metadata::GrpcMeta;
 use roadstead_node::testing::cluster::{Cluster, address};
 use roadstead_node::{Compaction, grpc};
 use roadstead_proto::clock::SystemClock;

@@ -5,7 +5,7 @@ mod kept;
 mod search;
 mod told;
 
-use roadstead_loadtest::registry::{Auth, Config, Credentials, TokenAuth};
+use roadstead_synthetic::registry::{Auth, Config, Credentials, TokenAuth};
 
 use crate::world::World;
 

@@ -2,7 +2,7 @@
 
 use reqwest::Method;
 use reqwest::header::CONTENT_DISPOSITION;
-use roadstead_loadtest::registry::{Config, Upstream};
+use roadstead_synthetic::registry::{Config, Upstream};
 
 use super::Visitor;
 use crate::world::{TAG, World};

@@ -20,7 +20,7 @@ async fn the_headline_and_the_csv_of_the_audit_log_follow_the_filter() {
     assert!(page.html.contains("/ui/audit/csv?image=demo"));
     assert_eq!(visitor.open("/ui/audit?failed=true&days=1").await.headline(), "1 failed pull in the last 24 hours.");
     let changes = csv("kind=change").await;
-    assert!(changes.contains(r#""'@formula","signed in""#) && !changes.contains("pulled"), "{changes}");
+    assert!(changes.contains(",'@formula,signed in,") && !changes.contains("pulled"), "{changes}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,9 +2,9 @@
 
 mod adoption;
 mod audit_and_why;
+mod cluster;
 mod images;
 mod issuer;
-mod live;
 mod protection;
 mod registries;
 mod settings;

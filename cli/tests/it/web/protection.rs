@@ -2,13 +2,13 @@
 
 use reqwest::Method;
 use reqwest::header::{ACCEPT, CONTENT_SECURITY_POLICY, COOKIE, ORIGIN};
-use roadstead_loadtest::registry::{Config, Effect, Fault, Upstream};
+use roadstead_synthetic::registry::{Config, Effect, Fault, Upstream};
 use tokio::task::JoinSet;
 
 use super::{Page, Visitor};
 use crate::world::{TAG, World};
 
-const PAGES: [&str; 13] = [
+const PAGES: [&str; 12] = [
     "/ui/",
     "/ui/registries/1",
     "/ui/registries/1/add",
@@ -17,7 +17,6 @@ const PAGES: [&str; 13] = [
     "/ui/upstreams/1",
     "/ui/images",
     "/ui/adoption",
-    "/ui/live",
     "/ui/cluster",
     "/ui/audit",
     "/ui/why",

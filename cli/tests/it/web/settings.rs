@@ -93,7 +93,7 @@ async fn a_maintainer_sets_the_cleanup_policy_and_reads_which_role_the_rest_take
 
     for topic in ["providers", "gitlab", "maintenance"] {
         let page = maintainer.open(&format!("/ui/settings/{topic}")).await;
-        assert!(page.status == 403 && page.headline().ends_with("takes the role admin."), "{topic}");
+        assert!(page.status == 403 && page.html.contains("take the role admin."), "{topic}");
     }
     assert_eq!(maintainer.send(TOKENS, &[("name", "more"), ("role", "admin")]).await.status, 403);
 }

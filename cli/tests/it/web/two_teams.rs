@@ -2,9 +2,9 @@
 
 use std::collections::HashSet;
 
-use roadstead_loadtest::image::Form;
-use roadstead_loadtest::index::Index;
-use roadstead_loadtest::registry::{Auth, Config, Credentials, Upstream};
+use roadstead_synthetic::image::Form;
+use roadstead_synthetic::index::Index;
+use roadstead_synthetic::registry::{Auth, Config, Credentials, Upstream};
 use roadstead_testkit::{Roadstead, command, eventually};
 use serde_json::Value;
 
@@ -164,7 +164,7 @@ async fn a_denied_image_has_no_pull_command_and_an_allowed_one_has_its_platforms
     assert!(!denied.html.contains("Download it now") && !denied.html.contains("docker pull"), "{}", denied.html);
 
     site.world.upstream.push(REPOSITORY, "2", &Index::new(Form::Oci, vec![site.world.image.clone()]));
-    site.run("cache warm library/demo:2");
+    site.run("image warm library/demo:2");
     let allowed = "/ui/images/library/demo:1?registry=1";
     until_it_shows(&site.admin, allowed, "amd64</td><td class=\"n\">1.05\u{a0}MB").await;
     assert!(site.admin.open(allowed).await.html.contains("podman pull --tls-verify=false"));
@@ -222,7 +222,7 @@ async fn an_upstream_that_is_added_with_a_refused_password_is_a_problem_of_its_g
 #[tokio::test(flavor = "multi_thread")]
 async fn everything_works_only_while_every_upstream_has_answered() {
     let site = Installation::new().await;
-    site.run("cache warm demo:1-debian13");
+    site.run("image warm demo:1-debian13");
     until_it_shows(&site.admin, "/ui/", "Everything works.").await;
     site.run("upstream add unasked http://127.0.0.1:1 --registry 2");
     assert!(!site.admin.open("/ui/").await.html.contains("Everything works."));
@@ -232,10 +232,10 @@ async fn everything_works_only_while_every_upstream_has_answered() {
 async fn a_failed_warm_up_is_shown_by_the_overview_the_registry_and_the_command() {
     let site = Installation::new().await;
     let reader = site.member("shop", "reader").await;
-    site.run("cache warm library/demo:1 library/dmeo:1 --registry 2 --every 24h");
+    site.run("image warm library/demo:1 library/dmeo:1 --registry 2 --every 24h");
     until_it_shows(&reader, "/ui/", "The warm-up of “default” could not download 1 image.").await;
     let registry = reader.open("/ui/registries/2").await;
     assert_eq!(registry.headline(), "“default” asks 1 upstream. Its warm-up failed for 1 image.");
     assert!(registry.html.contains("<b>dmeo</b>:1"), "{}", registry.html);
-    assert!(site.run("cache warm --registry 2").contains("1 of them failed:\n  library/dmeo:1: "));
+    assert!(site.run("image warm --registry 2").contains("1 of them failed:\n  library/dmeo:1: "));
 }

@@ -1,6 +1,6 @@
 //! What the pages tell about an upstream: its pull limit, its connection, and its failures.
 
-use roadstead_loadtest::registry::{Auth, Credentials, Fault, TokenAuth};
+use roadstead_synthetic::registry::{Auth, Credentials, Fault, TokenAuth};
 
 use super::Visitor;
 use crate::world::{TAG, World};

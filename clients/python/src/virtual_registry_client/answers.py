@@ -90,7 +90,7 @@ class CacheEntry(TypedDict):
 
 
 class CleanupPolicy(TypedDict):
-    """The cleanup policy of a group. It removes cache entries that were not used for `keep_n_days_after_download` days."""
+    """The cleanup policy of a group. It evicts images that were not used for `keep_n_days_after_download` days."""
 
     group_id: int
     enabled: bool

@@ -258,5 +258,5 @@ class VirtualRegistries:
         return cast(CleanupPolicy, self._transport.json("PATCH", _group_path(group_id, "cleanup/policy"), body=body))
 
     def delete_cleanup_policy(self, group_id: GroupId) -> None:
-        """Deletes the cleanup policy of a group. Unused cache entries are then no longer removed."""
+        """Deletes the cleanup policy of a group. Images are then no longer evicted by age."""
         self._transport.json("DELETE", _group_path(group_id, "cleanup/policy"))

@@ -4,10 +4,10 @@ use base64::engine::general_purpose::STANDARD;
 use http::HeaderValue;
 use proptest::prelude::*;
 use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, HttpExchange, HttpRequest, HttpResponse};
-use roadstead_base::metadata::snapshot::TokenIndex;
 use roadstead_base::oci::pull_path::RepositoryAddress;
 use roadstead_base::secrets::encryption::{Keyring, Purpose};
-use roadstead_base::secrets::jwt_algorithms;
+use roadstead_base::secrets::jwt_crypto;
+use roadstead_metadata::snapshot::TokenIndex;
 use roadstead_proto::clock::ManualClock;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::SigningKeyId;
@@ -50,7 +50,7 @@ fn token() -> Token {
 fn snapshot(keys: &[u64], tokens: Vec<Token>) -> Snapshot {
     let keyring = Keyring::generate().unwrap();
     let key = |id: &u64| {
-        let key_pair = jwt_algorithms::make().unwrap();
+        let key_pair = jwt_crypto::make().unwrap();
         SigningKey {
             id: SigningKeyId(*id),
             sealed: keyring.seal(Purpose::SigningKey, &key_pair.private).unwrap(),
@@ -69,7 +69,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 }
 
 fn authenticator() -> Authenticator {
-    Authenticator::new(Jobs::new(Arc::new(NoNetwork), Arc::new(ManualClock::at(NOW))))
+    Authenticator::new(IdentityProviders::new(Arc::new(NoNetwork), Arc::new(ManualClock::at(NOW))))
 }
 
 fn authenticate(snapshot: &Snapshot, value: &str, now: Timestamp) -> Result<Principal, AuthError> {
@@ -79,7 +79,7 @@ fn authenticate(snapshot: &Snapshot, value: &str, now: Timestamp) -> Result<Prin
 }
 
 fn bearer_jwt(snapshot: &Snapshot, subject: Subject, now: Timestamp) -> String {
-    jwt_algorithms::install();
+    jwt_crypto::install();
     let scopes = Scopes::requested(["repository:virtual_registries/container/7/a/b:pull"].into_iter(), None);
     let grant = JwtGrant { subject, admission: None, name: "ci".into(), scopes: Some(scopes) };
     format!("Bearer {}", jwt::issue(&snapshot.signing, &grant, limits::JWT_LIFETIME, now).unwrap().expose())
@@ -154,7 +154,7 @@ fn a_jwt_is_refused_once_its_token_or_rule_is_removed() {
 #[test]
 fn a_retired_key_verifies_until_its_last_jwt_has_expired() {
     let keyring = Keyring::generate().unwrap();
-    let key_pair = jwt_algorithms::make().unwrap();
+    let key_pair = jwt_crypto::make().unwrap();
     let key = |retired_at| SigningKey {
         id: SigningKeyId(1),
         sealed: keyring.seal(Purpose::SigningKey, &key_pair.private).unwrap(),
@@ -169,7 +169,7 @@ fn a_retired_key_verifies_until_its_last_jwt_has_expired() {
     let retired = with_key(Some(NOW));
     assert!(retired.signing.current().is_none());
     // A stolen key can still sign after it is retired.
-    for (at, accepted) in [(NOW, true), (NOW.after(limits::LOGIN_TOKEN_LIFETIME + limits::JWT_LEEWAY), false)] {
+    for (at, accepted) in [(NOW, true), (NOW.after(limits::LOGIN_TOKEN_LIFETIME + limits::CLOCK_LEEWAY), false)] {
         let jwt = bearer_jwt(&with_key(None), Subject::Token(1), at);
         assert_eq!(authenticate(&retired, &jwt, at).is_ok(), accepted, "{at}");
     }

@@ -9,21 +9,21 @@ use roadstead_proto::configuration::identity_provider::WebUrl;
 
 use super::jwt::SERVICE;
 
-/// The URL at which clients reach this gateway: the configured one, else the one that a trusted proxy reports, else the one in
-/// the request, so that plain HTTP on loopback works.
+/// The URL at which clients reach this gateway, if one is configured. Otherwise the URL is taken from the headers of a
+/// trusted proxy, or else from the request itself, so that plain HTTP on loopback works.
 #[derive(Debug, Clone, Default)]
 pub struct PublicUrl(Option<WebUrl>);
 
 pub const TOKEN_PATH: &str = "/jwt/auth";
 
 impl PublicUrl {
-    /// Behind a load balancer that terminates TLS, requests do not show the URL. It must then be configured or reported
-    /// by a trusted proxy.
+    /// `url` is the gateway's configured public URL. Behind a load balancer that terminates TLS, the public URL cannot
+    /// be derived from a request, so it must be configured or reported by a trusted proxy.
     pub fn new(url: Option<WebUrl>) -> Self {
         Self(url)
     }
 
-    /// The URL for the client of this request, without a slash at its end.
+    /// The gateway's URL as the client of this request sees it, without a trailing slash.
     pub fn of(&self, head: &Parts) -> String {
         if let Some(url) = &self.0 {
             return url.as_str().trim_end_matches('/').to_owned();
@@ -43,11 +43,11 @@ impl PublicUrl {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChallengeReason {
     Missing,
-    /// The same, where requests of local clients need none.
+    /// The request has no credentials. Only programs on this machine may pull without them, and the client is not one.
     NotLocal,
     /// The token is unknown, revoked, expired or malformed.
     Invalid,
-    /// The token is valid for other repositories.
+    /// The token is valid, but its scopes do not include the requested repository.
     InsufficientScope,
 }
 

@@ -8,7 +8,7 @@ pub enum AuthError {
     Malformed,
     #[error("the token is unknown, revoked or expired")]
     Unknown,
-    /// The CI system confirms the job, but no rule allows it. Holds the name of the job.
+    /// The CI system confirms that the job is genuine, but no sign-in rule grants it access. Holds the name of the job.
     #[error("no rule allows this CI job: {0}")]
     NoRule(String),
     /// The identity provider is unreachable.

@@ -8,9 +8,9 @@
 use std::time::Duration;
 
 use jsonwebtoken::{Algorithm, Header, Validation};
-use roadstead_base::metadata::signing_keys::SigningKeys;
 use roadstead_base::oci::pull_path::RepositoryAddress;
-use roadstead_proto::configuration::registry::{ClaimRuleId, SigningKeyId, TokenId};
+use roadstead_metadata::signing_keys::SigningKeys;
+use roadstead_proto::configuration::registry::SigningKeyId;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::image::digest::encode_hex;
 use roadstead_proto::limits;
@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::scope::Scopes;
 
-/// The `service` in challenges and the `aud` of JWTs (management contract).
+/// The `service` in challenges and the `aud` of JWTs. It is the name that GitLab's dependency proxy uses.
 pub const SERVICE: &str = "dependency_proxy";
 const ISSUER: &str = "roadstead";
 
@@ -27,29 +27,21 @@ const ISSUER: &str = "roadstead";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Subject {
-    /// A Roadstead token, by number.
+    /// An access token that Roadstead stores. Holds the token's ID.
     Token(u64),
-    /// A CI job that a claim rule allows, by number of the rule.
+    /// A CI job that signed in with an OIDC ID token. Holds the ID of the rule that matched the token's claims.
     ClaimRule(u64),
-    /// A CI job of the GitLab instance, by path of the project.
+    /// A CI job that signed in with a GitLab job token. Holds the path of its project.
     Project(String),
-    /// A person who signed in to the web interface, by number of the claim rule, and by `sub` and issuer.
+    /// A person who signed in to the web interface by OIDC. Holds the ID of the rule that matched the person's claims,
+    /// and a text made of `sub` and issuer.
     Person(u64, String),
     Anonymous,
 }
 
-impl Subject {
-    pub fn token(id: TokenId) -> Self {
-        Self::Token(id.0)
-    }
-
-    pub fn claim_rule(id: ClaimRuleId) -> Self {
-        Self::ClaimRule(id.0)
-    }
-}
-
-/// The revision that last changed what a job or person has to prove. After a change, they have to sign in again, also if it is
-/// undone.
+/// The version of the sign-in settings for a CI job or person: the configuration revision at which they last changed.
+/// These settings are the claims that a rule requires, the provider's issuer, audience and keys, or the URL of GitLab.
+/// A JWT with another version is refused, so each change requires a new sign-in, even if it is undone later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Admission(pub u64);
 
@@ -57,12 +49,13 @@ pub struct Admission(pub u64);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JwtGrant {
     pub subject: Subject,
-    /// What the job had to prove. `None` for tokens.
+    /// The version of the sign-in settings under which the CI job or person signed in. The JWT is refused once these
+    /// settings change. `None` if the JWT was issued for a stored access token.
     pub admission: Option<Admission>,
     /// The principal's name in logs and audit records.
     pub name: String,
-    /// The repositories that may be pulled. `None` for a login token: all of them, and the token endpoint accepts it as a
-    /// password.
+    /// The repositories that may be pulled. `None` for a login token: a JWT that is valid for all repositories, and
+    /// that the token endpoint accepts as a password.
     pub scopes: Option<Scopes>,
 }
 
@@ -143,7 +136,7 @@ pub(super) fn sign(
         sub: grant.name.clone(),
         iat: issued_at,
         // The clocks of gateways differ. Another gateway must not refuse a new JWT as not yet valid.
-        nbf: issued_at.saturating_sub(limits::JWT_LEEWAY.as_secs()),
+        nbf: issued_at.saturating_sub(limits::CLOCK_LEEWAY.as_secs()),
         exp: issued_at + lifetime.as_secs(),
         jti: next_id(),
         access: grant.scopes.as_ref().map(|scopes| scopes.iter().map(access).collect()),
@@ -156,12 +149,13 @@ pub(super) fn sign(
 
 fn next_id() -> String {
     let mut bytes = [0; 16];
-    // Only makes tokens unique.
+    // The id only makes tokens unique and need not be unpredictable, so an error is ignored.
     let _ = getrandom::fill(&mut bytes);
     encode_hex(&bytes)
 }
 
-/// Verifies a JWT that a Roadstead key signed. Returns `None` for anything else. Expiry is checked on each use.
+/// Verifies a JWT that a Roadstead key signed, and returns `None` for anything else. This does not check the expiry:
+/// the caller must check it on each use.
 pub fn verify(signing: &SigningKeys, token: &Secret, now: Timestamp) -> Option<VerifiedJwt> {
     verify_for(SERVICE, signing, token, now)
 }
@@ -170,7 +164,8 @@ pub(super) fn verify_for(audience: &str, signing: &SigningKeys, token: &Secret, 
     let header = jsonwebtoken::decode_header(token.expose()).ok()?;
     let key: SigningKeyId = header.kid?.parse().ok()?;
     let mut validation = Validation::new(Algorithm::EdDSA);
-    // Times are checked by Roadstead's clock, not by the library's.
+    // The library's time checks are turned off, because they use the system clock. Roadstead checks the times with its
+    // own `Clock`.
     validation.validate_exp = false;
     validation.validate_nbf = false;
     validation.set_required_spec_claims(&["exp", "iss", "aud"]);

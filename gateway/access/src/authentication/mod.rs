@@ -1,17 +1,18 @@
 //! Identifies the principal of a request: a Roadstead token, a CI job, a person, or an anonymous client.
 //!
-//! The longest lifetime of a JWT is `JWT_LIFETIME` in `roadstead_proto::limits`. `roadstead_gateway::token_endpoint` issues JWTs.
-//! `roadstead_records::audit::refused_sign_ins` records wrong passwords. How the gateway signs in at an upstream is decided in
-//! `roadstead_upstream`.
+//! The longest lifetime of a JWT is `JWT_LIFETIME` in `roadstead_proto::limits`. `roadstead_gateway::token_endpoint`
+//! issues JWTs. `roadstead_records::audit::refused_sign_ins` records wrong passwords. How the gateway signs in at an
+//! upstream is decided in `roadstead_upstream`.
 //!
 //! Roadstead tokens are verified here, by their hash. The signature of a Roadstead JWT is verified once. Its subject is
-//! looked up in the snapshot on each use, so that a revocation takes effect as soon as the snapshot has it.
+//! looked up in the gateway's copy of the configuration on each use, so that a revocation takes effect as soon as it
+//! reaches this gateway.
 
 pub mod challenge;
-pub mod credentials;
 pub mod error;
 pub mod first_signing_key;
 pub mod jwt;
+pub mod parse_authorization_header;
 pub mod scope;
 pub mod tokens_without_nodes;
 pub mod web_session;
@@ -20,12 +21,12 @@ use roadstead_api::PrincipalLine;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use credentials::{CredentialKind, Presented};
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue};
 use jwt::{Admission, Subject, VerifiedJwt};
+use parse_authorization_header::{CredentialKind, Presented};
 use roadstead_base::memory::bounded_cache::Cache;
-use roadstead_base::metadata::snapshot::Snapshot;
+use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{ClaimRuleId, GroupId, RegistryId, TokenId};
 use roadstead_proto::configuration::secret::Secret;
@@ -35,13 +36,13 @@ use roadstead_proto::limits;
 use roadstead_proto::time::Timestamp;
 
 use crate::authentication::error::AuthError;
-use crate::identity_providers::Jobs;
-use crate::identity_providers::job::{Job, account};
+use crate::identity_providers::IdentityProviders;
+use crate::identity_providers::external_identity::{ExternalIdentity, job_account};
 
 /// The principal that a request comes from.
 #[derive(Debug, Clone)]
 pub enum Principal {
-    /// No credentials, or a JWT that was issued without any.
+    /// The request has no credentials, or has a JWT that was issued to an anonymous client.
     Anonymous,
     /// A token, a CI job or a person.
     Authenticated(AuthenticatedPrincipal),
@@ -50,42 +51,58 @@ pub enum Principal {
 /// A verified token, CI job or person, with its current role.
 #[derive(Debug, Clone)]
 pub struct AuthenticatedPrincipal {
-    /// The group that it is confined to. An admin is not confined.
+    /// The group that the principal is confined to. An admin can access all groups.
     pub group: GroupId,
     pub role: Role,
     source: PrincipalSource,
-    /// The Roadstead JWT of the request, if it has one. It is valid only for the pulls in its scopes.
+    /// The JWT that the request presented, if Roadstead issued it. Such a JWT is valid only for the pulls in its
+    /// scopes.
     jwt: Option<Arc<VerifiedJwt>>,
 }
 
 #[derive(Debug, Clone)]
 enum PrincipalSource {
     Token(Arc<Token>),
-    /// Also a person, who gets group and role from a claim rule in the same way.
-    Job {
-        subject: Subject,
-        admission: Option<Admission>,
-        name: Arc<str>,
-        ends_at: Option<Timestamp>,
-    },
+    /// A CI job or a person that an identity provider confirmed. A configured sign-in rule assigns its group and role.
+    External(ExternalIdentity, Admission),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum PrincipalKind {
+    Token,
+    Job,
+    Person,
+    Anonymous,
+}
+
+impl PrincipalKind {
+    /// The kind as logs, audit records and the management API write it.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Token => "token",
+            Self::Job => "job",
+            Self::Person => "person",
+            Self::Anonymous => "anonymous",
+        }
+    }
 }
 
 /// A principal as logs and audit records name it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PrincipalName<'a> {
-    /// `token`, `job`, `person` or `anonymous`.
-    pub kind: &'static str,
+    pub kind: PrincipalKind,
     pub token: Option<TokenId>,
     pub name: &'a str,
-    /// The name that usage is counted under. For a job it is the project or service account, because there are
-    /// thousands of jobs. For a person it is `sub` and issuer, because people can choose their names.
+    /// The name under which usage statistics count this principal. For a CI job it is the project or service account,
+    /// because there are thousands of jobs. For a person it is the OIDC `sub` and issuer, because people can choose
+    /// their display names.
     pub account: &'a str,
 }
 
 impl From<PrincipalName<'_>> for PrincipalLine {
     fn from(principal: PrincipalName<'_>) -> Self {
         Self {
-            kind: principal.kind.to_owned(),
+            kind: principal.kind.label().to_owned(),
             id: principal.token.map(|id| id.0),
             name: principal.name.to_owned(),
             subject: principal.subject(),
@@ -94,14 +111,15 @@ impl From<PrincipalName<'_>> for PrincipalLine {
 }
 
 impl PrincipalName<'_> {
-    /// The `sub` and issuer of a person.
+    /// The OIDC `sub` claim and issuer that identify a person. `None` for other kinds of principal.
     pub fn subject(self) -> Option<String> {
-        (self.kind == "person").then(|| self.account.to_owned())
+        (self.kind == PrincipalKind::Person).then(|| self.account.to_owned())
     }
 
-    /// Its name or its account in a short form: `token:ci`, `job:platform/web`, `anonymous`.
+    /// Prefixes `name` with the kind of principal: `token:ci`, `job:platform/web`, or just `anonymous`.
     pub fn with_kind(self, name: &str) -> String {
-        if name.is_empty() { self.kind.to_owned() } else { format!("{}:{name}", self.kind) }
+        let kind = self.kind.label();
+        if name.is_empty() { kind.to_owned() } else { format!("{kind}:{name}") }
     }
 }
 
@@ -110,15 +128,11 @@ impl AuthenticatedPrincipal {
         Self { group: token.group, role: token.role, source: PrincipalSource::Token(Arc::clone(token)), jwt: None }
     }
 
-    /// Returns a job with the group and role of its rule. `None` if no rule allows the job, or if it signed in under other
-    /// conditions. Without `admission`, it signs in now.
-    fn of_job(
-        (subject, admission): (&Subject, Option<Admission>),
-        name: &str,
-        ends_at: Option<Timestamp>,
-        snapshot: &Snapshot,
-    ) -> Option<Self> {
-        let (revision, group, role) = match subject {
+    /// Builds the principal for a CI job or person, with the group and role of its sign-in rule. `admission` is the
+    /// version of the sign-in settings under which it signed in earlier, or `None` for a new sign-in. Returns `None` if
+    /// the rule was deleted, or if the settings have changed since that version.
+    fn of_identity(identity: ExternalIdentity, admission: Option<Admission>, snapshot: &Snapshot) -> Option<Self> {
+        let (revision, group, role) = match &identity.subject {
             Subject::ClaimRule(id) | Subject::Person(id, _) => {
                 let rule = snapshot.claim_rules.get(&ClaimRuleId(*id))?;
                 (rule.admission, rule.settings.group, rule.settings.role)
@@ -130,23 +144,27 @@ impl AuthenticatedPrincipal {
             }
             Subject::Token(_) | Subject::Anonymous => return None,
         };
-        let current = Some(Admission(revision.0));
-        if admission.is_some() && admission != current {
-            return None;
-        }
-        let source = PrincipalSource::Job { subject: subject.clone(), admission: current, name: name.into(), ends_at };
-        Some(Self { group, role, source, jwt: None })
+        let current = Admission(revision.0);
+        let source = PrincipalSource::External(identity, current);
+        admission.is_none_or(|earlier| earlier == current).then_some(Self { group, role, source, jwt: None })
     }
 
-    /// The principal with its group and role in `snapshot`. `None` if its token was revoked or replaced, or if no rule
-    /// allows the job any more.
+    /// Returns the CI job or person that a JWT was issued to. `None` if its sign-in rule was deleted or changed since.
+    fn of_grant(VerifiedJwt { grant, expires_at, .. }: &VerifiedJwt, snapshot: &Snapshot) -> Option<Self> {
+        let name = grant.name.as_str().into();
+        let identity = ExternalIdentity { subject: grant.subject.clone(), name, ends_at: Some(*expires_at) };
+        Self::of_identity(identity, grant.admission, snapshot)
+    }
+
+    /// Looks up the principal's group and role again in the configuration `snapshot`. `None` if its token was revoked
+    /// or replaced, or if no sign-in rule allows the CI job or person any more.
     pub fn renewed(&self, snapshot: &Snapshot) -> Option<Self> {
         match &self.source {
             PrincipalSource::Token(token) => {
                 snapshot.tokens.of(token.id).filter(|current| current.hash == token.hash).map(Self::of_token)
             }
-            PrincipalSource::Job { subject, admission, name, ends_at } => {
-                Self::of_job((subject, *admission), name, *ends_at, snapshot)
+            PrincipalSource::External(identity, admission) => {
+                Self::of_identity(identity.clone(), Some(*admission), snapshot)
             }
         }
     }
@@ -164,14 +182,17 @@ impl AuthenticatedPrincipal {
     /// The principal's name in logs and audit records.
     pub fn name(&self) -> PrincipalName<'_> {
         match &self.source {
-            PrincipalSource::Token(token) => {
-                PrincipalName { kind: "token", token: Some(token.id), name: &token.name, account: &token.name }
+            PrincipalSource::Token(token) => PrincipalName {
+                kind: PrincipalKind::Token,
+                token: Some(token.id),
+                name: &token.name,
+                account: &token.name,
+            },
+            PrincipalSource::External(ExternalIdentity { subject: Subject::Person(_, account), name, .. }, _) => {
+                PrincipalName { kind: PrincipalKind::Person, token: None, name, account }
             }
-            PrincipalSource::Job { subject: Subject::Person(_, account), name, .. } => {
-                PrincipalName { kind: "person", token: None, name, account }
-            }
-            PrincipalSource::Job { name, .. } => {
-                PrincipalName { kind: "job", token: None, name, account: account(name) }
+            PrincipalSource::External(ExternalIdentity { name, .. }, _) => {
+                PrincipalName { kind: PrincipalKind::Job, token: None, name, account: job_account(name) }
             }
         }
     }
@@ -180,23 +201,24 @@ impl AuthenticatedPrincipal {
     pub fn token(&self) -> Option<&Arc<Token>> {
         match &self.source {
             PrincipalSource::Token(token) => Some(token),
-            PrincipalSource::Job { .. } => None,
+            PrincipalSource::External(..) => None,
         }
     }
 
-    /// What a job had to prove.
+    /// The version of the sign-in settings under which the CI job or person signed in. `None` for a stored access
+    /// token.
     pub fn admission(&self) -> Option<Admission> {
         match &self.source {
             PrincipalSource::Token(_) => None,
-            PrincipalSource::Job { admission, .. } => *admission,
+            PrincipalSource::External(_, admission) => Some(*admission),
         }
     }
 
     /// The subject of a JWT for this principal.
     pub fn subject(&self) -> Subject {
         match &self.source {
-            PrincipalSource::Token(token) => Subject::token(token.id),
-            PrincipalSource::Job { subject, .. } => subject.clone(),
+            PrincipalSource::Token(token) => Subject::Token(token.id.0),
+            PrincipalSource::External(identity, _) => identity.subject.clone(),
         }
     }
 
@@ -204,7 +226,7 @@ impl AuthenticatedPrincipal {
     pub fn ends_at(&self) -> Option<Timestamp> {
         let source = match &self.source {
             PrincipalSource::Token(token) => token.expires_at,
-            PrincipalSource::Job { ends_at, .. } => *ends_at,
+            PrincipalSource::External(identity, _) => identity.ends_at,
         };
         source.into_iter().chain(self.jwt.as_ref().map(|jwt| jwt.expires_at)).min()
     }
@@ -225,12 +247,13 @@ impl Principal {
     /// The principal's name in logs and audit records.
     pub fn name(&self) -> PrincipalName<'_> {
         match self {
-            Self::Anonymous => PrincipalName { kind: "anonymous", token: None, name: "", account: "" },
+            Self::Anonymous => PrincipalName { kind: PrincipalKind::Anonymous, token: None, name: "", account: "" },
             Self::Authenticated(principal) => principal.name(),
         }
     }
 
-    /// The principal with its rights in `snapshot`: anonymous if it has lost them.
+    /// Looks up the principal's rights again in the configuration `snapshot`. A principal that has lost its access
+    /// becomes anonymous.
     pub fn renewed(&self, snapshot: &Snapshot) -> Self {
         match self {
             Self::Anonymous => Self::Anonymous,
@@ -241,17 +264,17 @@ impl Principal {
 
 /// Verifies the credentials of requests.
 pub struct Authenticator {
-    jobs: Jobs,
-    /// Roadstead JWTs with a verified signature, by the value of `Authorization`. Hashing that value for the key took
-    /// longer than the rest of a pull.
+    providers: IdentityProviders,
+    /// A cache of JWTs whose signature was verified. The key is the raw `Authorization` value and not its digest,
+    /// because computing the digest took longer than serving a pull from memory.
     verified_jwts: Cache<HeaderValue, Arc<VerifiedJwt>>,
 }
 
 impl Authenticator {
-    pub fn new(jobs: Jobs) -> Self {
-        roadstead_base::secrets::jwt_algorithms::install();
+    pub fn new(providers: IdentityProviders) -> Self {
+        roadstead_base::secrets::jwt_crypto::install();
         let weight = |value: &HeaderValue, _: &_| u32::try_from(value.len()).unwrap_or(u32::MAX);
-        Self { jobs, verified_jwts: Cache::weighed(limits::TOKENS_MEMORY, weight) }
+        Self { providers, verified_jwts: Cache::weighed(limits::TOKENS_MEMORY, weight) }
     }
 
     /// Returns the principal of a pull. A request without `Authorization` is anonymous.
@@ -273,7 +296,8 @@ impl Authenticator {
             && let Some(jwt) = jwt::verify(&snapshot.signing, secret, now)
         {
             let jwt = Arc::new(jwt);
-            // Copied, because the original value keeps the whole buffer of the request in memory.
+            // The header value is copied before it is cached, because the original keeps the request's whole buffer in
+            // memory.
             if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
                 self.verified_jwts.insert(value, Arc::clone(&jwt));
             }
@@ -282,7 +306,8 @@ impl Authenticator {
         Ok(Principal::Authenticated(self.sign_in(secret, snapshot, client, now).await?))
     }
 
-    /// Verifies the password of a client that pulls: a login token, or what [`Authenticator::sign_in`] accepts.
+    /// Verifies the password of a client that pulls. Accepts a login token (a short-lived JWT that serves as a
+    /// password), and everything that [`Authenticator::sign_in`] accepts.
     pub async fn sign_in_to_pull(
         &self,
         password: &Secret,
@@ -300,7 +325,8 @@ impl Authenticator {
         self.sign_in(password, snapshot, client, now).await
     }
 
-    /// Verifies the token of a call to the management API: the JWT of a session, or what [`Authenticator::sign_in`] accepts.
+    /// Verifies the token of a call to the management API. Accepts the JWT of a web interface session, and everything
+    /// that [`Authenticator::sign_in`] accepts.
     pub async fn sign_in_to_manage(
         &self,
         token: &Secret,
@@ -309,17 +335,15 @@ impl Authenticator {
         now: Timestamp,
     ) -> Result<AuthenticatedPrincipal, AuthError> {
         if CredentialKind::of(token.expose()) == CredentialKind::Jwt
-            && let Some(VerifiedJwt { grant, expires_at, .. }) = web_session::verify(&snapshot.signing, token, now)
+            && let Some(jwt) = web_session::verify(&snapshot.signing, token, now)
         {
-            let subject = (&grant.subject, grant.admission);
-            return AuthenticatedPrincipal::of_job(subject, &grant.name, Some(expires_at), snapshot)
-                .ok_or(AuthError::NoRule(grant.name));
+            return AuthenticatedPrincipal::of_grant(&jwt, snapshot).ok_or(AuthError::NoRule(jwt.grant.name));
         }
         self.sign_in(token, snapshot, client, now).await
     }
 
-    /// Verifies a password: a Roadstead token, a GitLab job token, or an ID token. A Roadstead JWT is refused: if it
-    /// could be exchanged for a new one, it would never expire.
+    /// Verifies a password: a stored access token, a GitLab job token, or an OIDC ID token. A JWT that Roadstead issued
+    /// is refused, because a client could otherwise keep exchanging it for a new one and never lose access.
     pub async fn sign_in(
         &self,
         password: &Secret,
@@ -333,10 +357,9 @@ impl Authenticator {
                 Ok(AuthenticatedPrincipal::of_token(unexpired(token, now)?))
             }
             kind @ (CredentialKind::GitLabJob | CredentialKind::Jwt) => {
-                let verification = Box::pin(self.jobs.verify(kind, password, snapshot, client, now));
-                let Job { subject, name, ends_at } = verification.await?;
-                AuthenticatedPrincipal::of_job((&subject, None), &name, ends_at, snapshot)
-                    .ok_or(AuthError::NoRule(name))
+                let identity = Box::pin(self.providers.verify(kind, password, snapshot, client, now)).await?;
+                let no_rule = AuthError::NoRule(identity.name.to_string());
+                AuthenticatedPrincipal::of_identity(identity, None, snapshot).ok_or(no_rule)
             }
         }
     }
@@ -348,8 +371,9 @@ fn unexpired(token: &Arc<Token>, now: Timestamp) -> Result<&Arc<Token>, AuthErro
 
 /// Returns the principal of a Roadstead JWT, with its current group and role.
 fn of_jwt(jwt: Arc<VerifiedJwt>, snapshot: &Snapshot, now: Timestamp) -> Result<Principal, AuthError> {
-    // A JWT that is valid for longer than any can be was issued by a clock that was ahead.
-    let is_from_the_future = jwt.expires_at.since(now) > limits::LOGIN_TOKEN_LIFETIME + limits::JWT_LEEWAY;
+    // If a JWT has more time left than any JWT is issued with, the clock of the issuing gateway was ahead. Such a JWT
+    // is refused.
+    let is_from_the_future = jwt.expires_at.since(now) > limits::LOGIN_TOKEN_LIFETIME + limits::CLOCK_LEEWAY;
     if now >= jwt.expires_at || is_from_the_future || snapshot.signing.of(jwt.key, now).is_none() {
         return Err(AuthError::Unknown);
     }
@@ -359,11 +383,7 @@ fn of_jwt(jwt: Arc<VerifiedJwt>, snapshot: &Snapshot, now: Timestamp) -> Result<
             let token = snapshot.tokens.of(TokenId(*id)).ok_or(AuthError::Unknown)?;
             AuthenticatedPrincipal::of_token(unexpired(token, now)?)
         }
-        subject => {
-            let subject = (subject, jwt.grant.admission);
-            AuthenticatedPrincipal::of_job(subject, &jwt.grant.name, Some(jwt.expires_at), snapshot)
-                .ok_or(AuthError::Unknown)?
-        }
+        _ => AuthenticatedPrincipal::of_grant(&jwt, snapshot).ok_or(AuthError::Unknown)?,
     };
     Ok(Principal::Authenticated(AuthenticatedPrincipal { jwt: Some(jwt), ..principal }))
 }

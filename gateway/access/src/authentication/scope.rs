@@ -1,12 +1,10 @@
 //! Scopes of tokens: the repositories that a token is valid for (distribution's token scope documentation).
 
-use std::collections::BTreeSet;
-
 use roadstead_base::oci::pull_path::RepositoryAddress;
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::image::name::RepositoryName;
 
-/// Most scopes of one token. Docker requests one or two.
+/// The maximum number of scopes in one token. Docker requests one or two.
 const SCOPES_MAX: usize = 20;
 
 /// The repositories that may be pulled.
@@ -14,18 +12,17 @@ const SCOPES_MAX: usize = 20;
 pub struct Scopes(Vec<RepositoryAddress>);
 
 impl Scopes {
-    /// The repositories that a token request asks to pull from, without duplicates. There may be several parameters,
-    /// with several scopes each. Anything but a pull of a repository is ignored, because nothing else is ever granted.
-    /// Names without a registry belong to `registry`.
+    /// Parses the `scope` parameters of a token request into a list of repositories without duplicates. Each parameter
+    /// may hold several scopes. Scopes other than pulls are ignored, because only pulls are ever granted. A repository
+    /// name that names no virtual registry is assigned to `registry`.
     pub fn requested<'a>(parameters: impl Iterator<Item = &'a str>, registry: Option<RegistryId>) -> Self {
-        let mut seen = BTreeSet::new();
         let mut addresses = Vec::new();
         for scope in parameters.flat_map(str::split_ascii_whitespace) {
             let address = parse_pull_scope(scope)
                 .map(|address| RepositoryAddress { registry: address.registry.or(registry), ..address });
             if let Some(address) = address
                 && addresses.len() < SCOPES_MAX
-                && seen.insert(address.to_string())
+                && !addresses.contains(&address)
             {
                 addresses.push(address);
             }
@@ -52,7 +49,9 @@ impl FromIterator<RepositoryAddress> for Scopes {
 /// Parses `repository:<name>:<actions>` if one of the actions is a pull. The name may contain no colon.
 fn parse_pull_scope(scope: &str) -> Option<RepositoryAddress> {
     let (name, actions) = scope.strip_prefix("repository:")?.split_once(':')?;
-    actions.split(',').any(|action| matches!(action, "pull" | "*")).then_some(())?;
+    if !actions.split(',').any(|action| matches!(action, "pull" | "*")) {
+        return None;
+    }
     RepositoryAddress::parse(name)
 }
 

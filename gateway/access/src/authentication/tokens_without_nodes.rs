@@ -1,13 +1,13 @@
-//! Decides how long a gateway accepts tokens and other credentials while it reaches no node. Pulls, the token endpoint
+//! Decides how long a gateway accepts credentials while it cannot reach any metadata node. Pulls, the token endpoint
 //! and the management API share this limit.
 
 use std::time::Duration;
 
-use roadstead_base::metadata::configuration_watch::Snapshots;
+use roadstead_metadata::configuration_watch::Snapshots;
 
-/// How long a gateway accepts tokens while it is disconnected from the metadata, because it would not learn of a revocation
-/// either.
-const MAX_DISCONNECTED_AUTH: Duration = Duration::from_secs(3600);
+/// How long a gateway accepts tokens while it reaches no metadata node. The time is limited because the gateway does
+/// not learn of revocations meanwhile.
+const MAX_DISCONNECTED_AUTH: Duration = Duration::from_hours(1);
 
 /// Whether all credentials are refused, because the gateway could not learn of a revocation for longer than
 /// [`MAX_DISCONNECTED_AUTH`].

@@ -2,18 +2,19 @@
 
 use std::sync::Arc;
 
-use roadstead_base::metadata::snapshot::{RegistryView, UpstreamView};
+use roadstead_metadata::snapshot::{RegistryView, UpstreamView};
 use roadstead_proto::configuration::rule::RuleVerdict;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::image::namespace::Namespace;
 
 use super::denial::Denial;
 
-/// Returns the registry with only those upstreams that may be called for this image: the ones whose rules allow it, and
-/// only its owners if it has any, and no owners of other images.
+/// Returns a view of the registry with only those upstreams that may be asked for this image. An upstream can own
+/// repository names, which reserves them for it. If upstreams own this name, only they remain. Otherwise only the
+/// upstreams without owned names remain. Upstreams whose rules deny the image are removed in both cases.
 ///
-/// Also returns the denial to report if none of them has the image: the first that names
-/// a replacement, otherwise the first.
+/// The second value is the denial to report if no remaining upstream has the image: the first denial whose rule
+/// suggests another image, or else the first denial.
 pub(super) fn apply(
     view: &Arc<RegistryView>,
     repository: &RepositoryName,
@@ -22,8 +23,9 @@ pub(super) fn apply(
     if !view.has_rules {
         return (Arc::clone(view), None);
     }
-    // An upstream of another group owns names only against the upstreams after it, and is never asked for those that an upstream
-    // of this group owns. Its group could otherwise take over the names of all upstreams of this registry.
+    // An upstream can reserve ("own") repository names, so that other upstreams are not asked for them. This is limited
+    // for an upstream of another group, which could otherwise take over any image name of this registry. Its
+    // reservation affects only the upstreams after it, and never overrides a reservation by the registry's own group.
     let is_owned_in_group = view.upstreams.iter().any(|one| one.other_group.is_none() && one.policy.owns(repository));
     let mut is_owned = is_owned_in_group;
     let mut denials = Vec::new();
@@ -49,13 +51,14 @@ pub(super) fn apply(
     (Arc::new(view.with_upstreams(allowed)), Some(denials.swap_remove(reported)))
 }
 
-/// The first upstream that is not asked for this image because it owns others.
+/// The first upstream that is not asked for this image because it is restricted to other repository names.
 pub(super) fn other_owner<'a>(view: &'a RegistryView, repository: &RepositoryName) -> Option<&'a Arc<UpstreamView>> {
     view.upstreams.iter().find(|view| view.policy.excludes(repository))
 }
 
-/// If the upstream that a client named by `ns` owns other images, the next upstream with the same
-/// address, or that stands for the namespace, takes its place: a registry may be linked once for private images and once for public ones.
+/// Finds another upstream if the one that the client selected with `?ns=` is restricted to other repository names. The
+/// substitute is the next upstream with the same address, or one that serves the same namespace. This lets a remote
+/// registry be linked twice: once for private images and once for public ones.
 pub(super) fn substitute(
     whole: &RegistryView,
     namespace: &Namespace,
@@ -72,8 +75,10 @@ pub(super) fn substitute(
     Some(Arc::new(RegistryView::narrowed(&whole.registry, &whole.label, next)))
 }
 
-/// Like [`apply`], for a name of one word that stands for an official image at the upstream for `hub`. Rules and owned names hold for
-/// both spellings. `None` if there is no such upstream, or if another one owns the name.
+/// Selects the upstreams for the fallback from a one-word name (`word`, such as `alpine`) to the official image
+/// (`full`, such as `library/alpine`). `hub` is the host that serves official images. Rules and reserved names are
+/// checked for both spellings. Returns the allowed upstreams and any denial, as [`apply`] does. `None` if no upstream
+/// serves `hub`, or if another upstream has reserved the name.
 pub(super) fn official(
     whole: &Arc<RegistryView>,
     hub: Option<&Namespace>,
@@ -87,7 +92,8 @@ pub(super) fn official(
     if others.any(|view| view.policy.owns(word) || view.policy.owns(full)) {
         return None;
     }
-    // Only at an upstream that is known to be Docker Hub does a pattern of one word match the full name.
+    // At Docker Hub, a rule for `alpine` also matches `library/alpine`. At other upstreams it does not, so the short
+    // name is checked separately here.
     Some(match hub.policy.decide(word, tag) {
         RuleVerdict { allowed: false, rule: rule @ Some(_) } if !hub.upstream.settings.is_docker_hub() => {
             (Arc::new(named.with_upstreams(Vec::new())), Some(Denial::of_upstream(hub, rule)))
@@ -105,7 +111,7 @@ mod tests {
     use roadstead_proto::time::Timestamp;
 
     use super::*;
-    use roadstead_base::metadata::snapshot::UpstreamCredentials;
+    use roadstead_metadata::snapshot::UpstreamCredentials;
 
     /// The upstreams that are asked for `team/app` by a registry of group 1. Each is given by its group and whether it owns the name.
     fn asked(upstreams: &[(u64, bool)]) -> Vec<u64> {

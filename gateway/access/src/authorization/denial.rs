@@ -3,26 +3,27 @@
 use std::fmt;
 
 use roadstead_api::REFUSED_BY_REGISTRY;
-use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::rule::{Effect, Held, RegistryRule, Rule, time_text};
 use roadstead_proto::time::Timestamp;
 
-/// Most characters of a rule in the statistics.
+/// The maximum length of a rule's text in the statistics of refused pulls, in characters.
 const COUNTED_RULE_MAX: usize = 400;
 
-/// Its text is shown to the client.
+/// The reason why a rule refuses a pull. Its `Display` text is shown to the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Denial {
     /// The name of the upstream that has the rule. `None` for a rule of the registry.
     upstream: Option<String>,
     /// The upstream that the image would have come from.
     source: Option<UpstreamId>,
-    /// The deciding rule and its position, from 1. `None` if there are allow rules and none of them matches the image.
+    /// The position (starting at 1) and the content of the rule that denied the image. `None` if the image was denied
+    /// because it matches none of the allow rules.
     pub(super) rule: Option<(usize, Rule)>,
-    /// When a cooldown ends for the image.
+    /// Set if a cooldown rule withholds the image because it is too new: the time from which it may be pulled.
     pub held_until: Option<Timestamp>,
-    /// Set if the denial is about the image that replaces the requested one.
+    /// The name of the replacement image, if a rule replaced the requested image and that replacement was denied.
     pub(super) replacement: Option<String>,
 }
 
@@ -30,12 +31,13 @@ pub struct Denial {
 #[derive(Debug, Clone)]
 pub struct RuleRefusal {
     pub upstream: Option<UpstreamId>,
-    /// Its text, such as `deny library/python`.
+    /// The text of the rule, such as `deny library/python`.
     pub rule: String,
 }
 
 impl Denial {
-    /// `rule` is an index into the rules of the upstream.
+    /// Creates the denial of an image by an upstream's rules. `rule` is the index of the deciding rule, if there is
+    /// one.
     pub(super) fn of_upstream(view: &UpstreamView, rule: Option<usize>) -> Self {
         let settings = &view.upstream.settings;
         let rule = rule.and_then(|at| Some((at + 1, settings.rules.as_slice().get(at)?.clone())));
@@ -48,12 +50,14 @@ impl Denial {
         Self { upstream: None, source, rule, held_until: None, replacement: None }
     }
 
-    /// A cooldown holds an image of this upstream.
+    /// Creates the denial of an image that is too new: a cooldown rule withholds images until they reach a minimum age.
+    /// `source` is the upstream that has the image.
     pub fn of_cooldown(held: Held<'_>, source: UpstreamId) -> Self {
         Self { held_until: Some(held.until), ..Self::of_registry(held.rule, Some(source)) }
     }
 
-    /// The digest of a pin is neither cached nor at an upstream.
+    /// Creates the denial for a tag that `rule` pins to a fixed digest. It is used if neither the cache nor an upstream
+    /// has that digest.
     pub fn of_pin(rule: &RegistryRule) -> Self {
         Self::of_registry(rule, None)
     }
@@ -80,7 +84,9 @@ impl From<&Denial> for RuleRefusal {
 
 impl fmt::Display for Denial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.replacement.iter().try_for_each(|image| write!(f, "it is replaced by {image}, and "))?;
+        if let Some(image) = &self.replacement {
+            write!(f, "it is replaced by {image}, and ")?;
+        }
         let owner =
             self.upstream.as_ref().map_or_else(|| "the registry".to_owned(), |name| format!("upstream `{name}`"));
         let Some((position, rule)) = &self.rule else { return write!(f, "no rule of {owner} allows it") };
@@ -95,8 +101,15 @@ impl fmt::Display for Denial {
             }
             None => write!(f, "{named} forbids it")?,
         }
-        rule.reason.iter().try_for_each(|reason| write!(f, ": {reason}"))?;
-        rule.instead.iter().try_for_each(|instead| write!(f, "; use {instead} instead"))?;
-        self.held_until.iter().try_for_each(|_| f.write_str("; a maintainer can end that with `roadstead tag release`"))
+        if let Some(reason) = &rule.reason {
+            write!(f, ": {reason}")?;
+        }
+        if let Some(instead) = &rule.instead {
+            write!(f, "; use {instead} instead")?;
+        }
+        if self.held_until.is_some() {
+            f.write_str("; a maintainer can end that with `roadstead tag release`")?;
+        }
+        Ok(())
     }
 }

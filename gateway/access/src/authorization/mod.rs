@@ -1,4 +1,5 @@
-//! Decides which principal may pull which image: a pure function of the configuration snapshot and the time that returns a permit.
+//! Decides which principal may pull which image. The decision is a pure function of the configuration and the time. Its
+//! result is a `Permit`, a value that proves that the pull is allowed.
 //!
 //! Everything that reads content or calls upstreams takes a [`Permit`], and only [`decide`] creates one. So a missing
 //! check does not compile. Which rule takes precedence is decided in [`rule`](roadstead_proto::configuration::rule).
@@ -6,11 +7,11 @@
 mod allowed_upstreams;
 mod denial;
 mod permit;
-mod running_download;
+mod recheck_during_download;
 
 use std::sync::Arc;
 
-use roadstead_base::metadata::snapshot::{RegistryView, Snapshot};
+use roadstead_metadata::snapshot::{RegistryView, Snapshot};
 use roadstead_proto::configuration::registry::{Registry, RegistryId};
 use roadstead_proto::configuration::rule::ImageRules;
 use roadstead_proto::image::name::{RepositoryName, Tag};
@@ -22,7 +23,7 @@ use roadstead_proto::time::Timestamp;
 use crate::authentication::Principal;
 pub use denial::{Denial, RuleRefusal};
 pub use permit::{Permit, Replaced};
-pub use running_download::OngoingPermit;
+pub use recheck_during_download::OngoingPermit;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PermitError {
@@ -30,35 +31,37 @@ pub enum PermitError {
     UnknownRegistry,
     /// The registry does not allow anonymous pulls.
     SignIn,
-    /// No upstream of the registry serves this namespace.
+    /// No upstream of the registry serves the remote registry that the client named, for example with `?ns=quay.io`.
     UnknownNamespace,
-    /// A rule of the registry denies the image, or those of the upstreams exclude them all.
+    /// A rule of the registry denies the image, or every upstream is excluded by its own rules.
     Rule(Arc<Denial>),
 }
 
-/// The content of a pull request that the decision depends on.
+/// The parts of a pull that the authorization depends on.
 #[derive(Debug, Clone)]
 pub struct PullTarget<'a> {
     pub registry: RegistryId,
-    /// The namespace that the client named, if any.
+    /// The remote registry that the client named, if any: for example `quay.io` in `?ns=quay.io`.
     pub namespace: Option<&'a Namespace>,
     pub repository: RepositoryName,
     /// `None` for a pull by digest, or for the repository as a whole.
     pub tag: Option<&'a Tag>,
-    /// The account that rules for teams are applied to in place of the principal's, to explain the pull of another team.
+    /// If set, rules that apply only to certain teams are evaluated for this account instead of the principal's own.
+    /// This lets the API explain how a pull by another team would be handled.
     pub account: Option<&'a str>,
     pub now: Timestamp,
 }
 
 impl<'a> PullTarget<'a> {
-    /// The pull of an image, as [`Snapshot::locate`] returns it.
+    /// Builds the target for a pull of `image`, a name that [`Snapshot::locate`] has resolved.
     pub fn of_image(view: &RegistryView, image: &'a ImageReference, tag: Option<&'a Tag>, now: Timestamp) -> Self {
         let namespace = view.limiting(image.namespace.as_ref());
         Self { registry: view.registry.id, namespace, repository: image.repository.clone(), tag, account: None, now }
     }
 }
 
-/// Decides whether a pull is allowed. `anonymous_pull` is the gateway's own setting, for listeners on loopback.
+/// Decides whether a pull is allowed. `anonymous_pull` is true if the gateway lets this client pull without credentials
+/// from every registry, which is meant for listeners on loopback.
 pub fn decide(
     snapshot: &Snapshot,
     principal: &Principal,
@@ -77,7 +80,9 @@ pub fn decide(
     if let Some(official) = permit.official(tag).filter(|official| !official.registry().upstreams.is_empty()) {
         return Ok(official);
     }
-    // A name that is denied still leads to the content of its replacements.
+    // A rule may serve another image in place of this name. The client then requests that image's manifests and layers
+    // by digest, under the original name. If such a rule exists, requests by digest are therefore allowed even though
+    // the original name is denied.
     let is_by_digest = tag.is_none_or(|tag| tag.subject().is_some());
     match permit.denial() {
         Some(denial) if !is_by_digest || permit.replacements().is_empty() => Err(PermitError::Rule(Arc::clone(denial))),
@@ -85,14 +90,16 @@ pub fn decide(
     }
 }
 
-/// The account that the rules of a registry see. A team of another group may have the same name as one of its own.
+/// The account name that the team-specific rules of a registry are matched against. A principal of another group counts
+/// as anonymous, because its account may have the same name as one in the registry's group.
 fn account_in(registry: &Registry, principal: &Principal) -> String {
     let is_foreign = matches!(principal, Principal::Authenticated(signed) if !signed.can_see(registry.group));
     let name = if is_foreign { Principal::Anonymous.name() } else { principal.name() };
-    account_label(name.kind, name.account)
+    account_label(name.kind.label(), name.account)
 }
 
-/// Whether a registry allows anonymous pulls. `anonymous_pull` is the gateway's own setting.
+/// Whether a registry allows anonymous pulls. `anonymous_pull` is the gateway-wide setting that allows them for all
+/// registries.
 pub fn is_open(registry: &Registry, anonymous_pull: bool) -> bool {
     anonymous_pull || registry.anonymous_pull
 }

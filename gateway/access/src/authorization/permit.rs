@@ -1,10 +1,11 @@
-//! The permission to pull one repository, and the permits for the other images that its name may stand for.
+//! Defines `Permit`, the proof that a client may pull one repository. Also derives the permits for other images that
+//! may be served under the requested name: replacements by a rule, and Docker Hub's official images.
 
 use std::sync::Arc;
 
 use roadstead_base::limits::concurrency::{ClientKey, RequestSlots, Requester};
-use roadstead_base::metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_base::telemetry::steps;
+use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::{Effect, ImageRules, Notice, RegistryRule};
 use roadstead_proto::epoch::Revision;
@@ -22,21 +23,23 @@ pub struct Permit {
     repository: RepositoryName,
     namespace: Option<Namespace>,
     client: ClientKey,
-    /// The slots of the client's request.
+    /// The client request's shares of the concurrency limits. They stay in use as long as this value exists.
     held: Option<RequestSlots>,
-    /// The rule that excluded an upstream, or all of them.
+    /// Set if a rule excludes one or all of the upstreams from this pull. Identifies that rule.
     denial: Option<Arc<Denial>>,
     other_owner: Option<Arc<UpstreamView>>,
-    /// The whole registry, if the name may also stand for another image.
+    /// The registry with all of its upstreams, including those excluded from this pull. Set only if another image may
+    /// be served under this name (`library/alpine` for `alpine`, or a replacement by a rule), because that image is
+    /// authorised separately.
     whole: Option<Arc<RegistryView>>,
     may_be_official: bool,
     rules: ImageRules,
     replaced: Option<Arc<Replaced>>,
-    /// The configuration that allows it.
+    /// The revision of the configuration under which this pull was authorised.
     revision: Revision,
 }
 
-/// How a permit came to be for another image than the requested one.
+/// Describes the rule that replaced the requested image with another one.
 #[derive(Debug)]
 pub struct Replaced {
     /// The repository that the rule has matched.
@@ -48,7 +51,8 @@ pub struct Replaced {
 }
 
 impl Permit {
-    /// Applies the rules of the upstreams to a name. `None` if no upstream serves the host.
+    /// Authorises a pull of `repository` from those upstreams whose rules allow it. `None` if no upstream serves the
+    /// remote registry `namespace`.
     pub(super) fn new(
         whole: &Arc<RegistryView>,
         namespace: Option<&Namespace>,
@@ -79,7 +83,8 @@ impl Permit {
         })
     }
 
-    /// Applies the rules of the registry. If one denies the image, the permit has no upstream.
+    /// Applies the registry's own rules, in addition to those of its upstreams. If a rule denies the image, the result
+    /// allows no upstream.
     #[must_use]
     pub(super) fn by_registry_rules(self, whole: &Arc<RegistryView>, tag: Option<&Tag>) -> Self {
         let Some(rule) = self.rules.verdict(tag) else { return self };
@@ -93,12 +98,13 @@ impl Permit {
         let hub = upstreams.iter().find(|view| is_official && view.upstream.settings.is_docker_hub());
         let source = hub.or(upstreams.last()).map(|view| view.upstream.id).or_else(|| self.denial.as_ref()?.source());
         let denial = Some(Arc::new(Denial::of_registry(rule, source)));
-        // The official image must not take the place of a denied image of another upstream.
+        // The fallback to Docker Hub's `library/<name>` is turned off too, so that it cannot be served in place of the
+        // denied image.
         Self { registry: Arc::new(self.registry.with_upstreams(Vec::new())), denial, may_be_official: false, ..self }
     }
 
-    /// The permit for the image that a rule puts in the place of `repository`. It never falls back to an official image, which may
-    /// be the one that it replaces.
+    /// Authorises the pull of the image that `rule` serves instead of `repository`. A one-word replacement name never
+    /// falls back to Docker Hub's `library/<name>`, because that could be the image that is being replaced.
     fn replacement(
         &self,
         whole: &Arc<RegistryView>,
@@ -108,7 +114,9 @@ impl Permit {
     ) -> Option<Self> {
         let name = rule.replacement(repository)?;
         let (host, target) = whole.split_host(&name).map_or((None, name), |(host, target)| (Some(host), target));
-        // At another registry, the same name may have another owner. Mirror clients name Docker Hub for every name without a host.
+        // If the replacement names no host, it inherits the host of the request, because at another remote registry the
+        // same name may belong to another publisher. Docker Hub is not inherited: clients send that host to a mirror
+        // for every name that has no host.
         let host = host.or_else(|| self.namespace.clone().filter(|host| !host.is_docker_hub()));
         let tag = requested.map(|tag| rule.replacement_tag().unwrap_or(tag));
         let rules = self.rules.of_replacement(&target);
@@ -122,8 +130,9 @@ impl Permit {
         Some(Self { whole: None, may_be_official: false, replaced: Some(Arc::new(replaced)), ..permit })
     }
 
-    /// The permits for the images that replace tags of this name. A client requests their platforms, layers and signatures by digest,
-    /// and under this name.
+    /// Authorises pulls from each repository that a `replace` rule serves in place of this one. This is needed because
+    /// a client requests the manifests, layers and signatures of a replacement by digest, under the original repository
+    /// name.
     pub fn replacements(&self) -> Vec<Self> {
         let mut permits: Vec<Self> = Vec::new();
         let Some(whole) = self.whole.as_ref().filter(|whole| !whole.registry.rules.is_empty()) else { return permits };
@@ -145,12 +154,12 @@ impl Permit {
         permits
     }
 
-    /// Set if the permit is for the image that replaces the requested one.
+    /// Describes the replacement, if a rule serves another image in place of the requested one.
     pub fn replaced(&self) -> Option<&Replaced> {
         self.replaced.as_deref()
     }
 
-    /// The reference to serve for the requested one, if a replacement has another tag.
+    /// The tag to serve instead of `requested`, if a rule replaces the image with one that has a different tag.
     pub fn other_reference(&self, requested: &Reference) -> Option<Reference> {
         let tag = self.replaced.as_ref()?.tag.as_ref();
         tag.filter(|tag| requested.tag().is_some_and(|requested| requested != *tag)).cloned().map(Reference::Tag)
@@ -161,13 +170,14 @@ impl Permit {
         &self.rules
     }
 
-    /// The same permit, as if the registry did not have a rule.
+    /// Returns a copy of this pull authorisation in which `rule` of the registry is ignored.
     #[must_use]
     pub fn without(&self, rule: &RegistryRule) -> Self {
         Self { rules: self.rules.without(rule), ..self.clone() }
     }
 
-    /// What the client is told with a manifest. `chosen` is the notice of a pin or a cooldown; a warning is more urgent.
+    /// The message for the user that is sent with a manifest. A warning rule's message takes precedence, then the
+    /// message about a replaced image, and last `chosen`: the message of a rule that selected the digest for the tag.
     pub fn notice<'a>(&'a self, reference: &Reference, chosen: Option<&'a Notice>) -> Option<&'a Notice> {
         let warning = self.rules.warning(reference.tag()).map(|(_, notice)| notice);
         let replaced = self.replaced.as_ref().filter(|replaced| replaced.tag.is_some());
@@ -183,12 +193,12 @@ impl Permit {
         self.registry.registry.group
     }
 
-    /// The namespace that the client named, if any.
+    /// The remote registry that the client named, if any: for example `quay.io` in `?ns=quay.io`.
     pub fn namespace(&self) -> Option<&Namespace> {
         self.namespace.as_ref()
     }
 
-    /// A permit for the same repository, reduced to one upstream of the registry.
+    /// Returns a copy of this pull authorisation that allows only `upstream`.
     #[must_use]
     pub fn at(&self, upstream: &Arc<UpstreamView>) -> Self {
         let registry = Arc::new(RegistryView::narrowed(&self.registry.registry, &self.registry.label, upstream));
@@ -204,13 +214,13 @@ impl Permit {
         }
     }
 
-    /// Whether the name is one word, in a registry that serves official images under such names.
+    /// Whether the name is a single word, such as `alpine`, that may fall back to `library/alpine` at Docker Hub.
     pub fn may_be_official(&self) -> bool {
         self.may_be_official
     }
 
-    /// The permit for the official image that the name means if no upstream has it as it is. If a rule denies that image, the permit
-    /// has no upstream.
+    /// Authorises the fallback from a one-word name such as `alpine` to `library/alpine` at Docker Hub. The fallback is
+    /// used if no upstream has the exact name. If a rule denies `library/alpine`, the result allows no upstream.
     pub fn official(&self, tag: Option<&Tag>) -> Option<Self> {
         let whole = self.whole.as_ref().filter(|_| self.may_be_official)?;
         let repository = self.repository.official()?;
@@ -223,7 +233,8 @@ impl Permit {
         Some(Self { other_owner: None, whole: None, may_be_official: false, ..permit }.by_registry_rules(whole, tag))
     }
 
-    /// The same permit for a client, which takes turns with others in queues. Without, it is for background work.
+    /// Attributes the work for this pull to a client, so that queues can serve clients fairly. `held` are the request's
+    /// shares of the concurrency limits. Without this call, the work counts as background work.
     #[must_use]
     pub fn for_client(self, client: ClientKey, held: Option<RequestSlots>) -> Self {
         Self { client, held, ..self }
@@ -239,7 +250,7 @@ impl Permit {
         self.denial.as_ref()
     }
 
-    /// An upstream that is not asked because it owns other images.
+    /// An upstream that is not asked because it is restricted to other repository names.
     pub fn other_owner(&self) -> Option<&UpstreamView> {
         self.other_owner.as_deref()
     }
@@ -252,12 +263,12 @@ impl Permit {
         self.registry.registry.id
     }
 
-    /// Whether the configuration is still the one that allows the pull.
+    /// Whether the configuration is unchanged since this pull was authorised.
     pub fn is_current(&self, snapshot: &Snapshot) -> bool {
         self.revision == snapshot.revision
     }
 
-    /// The decision as steps of a pull.
+    /// Describes the authorisation in sentences for the trace of the pull, such as which upstreams may be asked.
     pub fn steps(&self) -> Vec<Step> {
         let allowed = steps::allowed(self.registry.upstreams.iter().map(|view| view.upstream.settings.name.as_str()));
         let replaced = self.replaced.as_deref().map(|Replaced { repository, tag, rule, .. }| {

@@ -7,7 +7,6 @@
 //! The browser keeps the [`Attempt`], so any gateway can finish what another one began.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -16,7 +15,7 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use ring::digest::{SHA256, digest};
 use roadstead_base::config::OidcClient;
 use roadstead_base::http_exchange::HttpExchange;
-use roadstead_base::metadata::snapshot::Snapshot;
+use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::identity_provider::IdentityProvider;
 use roadstead_proto::configuration::secret::Secret;
@@ -27,18 +26,20 @@ use serde_json::Value;
 use tokio::sync::{Mutex, Semaphore};
 use url::{Url, form_urlencoded};
 
-use super::claims::{self, Claims};
+use super::claim_rule_matching::{self, Claims};
 use super::discovery::Discovery;
+use super::jwks_cache::PROVIDER_METADATA_TTL;
 use super::oidc_id_tokens::{IdTokenError, IdTokens};
 use super::request::{self, ProviderError, ProviderErrorKind};
 use crate::authentication::jwt::{Admission, JwtGrant, Subject};
 
-const ENDPOINTS_VALIDITY: Duration = Duration::from_secs(3600);
-/// Concurrent requests to the token endpoint. Any client can cause one with an invented code.
+/// The maximum number of concurrent requests to the provider's token endpoint. A limit is needed because any client can
+/// trigger such a request by sending an invented authorization code.
 const TOKEN_REQUESTS_MAX: usize = 16;
-/// In characters. The name is part of the session cookie, which browsers limit to 4 KiB.
+/// Longest displayed name of a person, in characters. The name is part of the session cookie, which browsers limit to 4
+/// KiB.
 const NAME_MAX: usize = 100;
-/// In bytes (section 2).
+/// Longest `sub` claim, in bytes (OpenID Connect Core 1.0 section 2).
 const SUB_MAX: usize = 255;
 /// Claims that differ with every token or say nothing about the person.
 const PROTOCOL_CLAIMS: [&str; 12] =
@@ -46,10 +47,10 @@ const PROTOCOL_CLAIMS: [&str; 12] =
 
 const NO_ENDPOINTS: &str = "it has no authorization_endpoint and token_endpoint with HTTPS or the scheme of the issuer";
 
-/// The values of one sign-in. Only the browser that began it may hold them.
+/// The random values and the redirect URI of one OIDC sign-in. They must be given only to the browser that began it.
 #[derive(Serialize, Deserialize)]
 pub struct Attempt {
-    /// The provider sends it back with the code. The caller must compare it.
+    /// The OAuth `state`. The provider sends it back with the code, and the caller must check that the two are equal.
     pub state: String,
     nonce: String,
     verifier: String,
@@ -61,15 +62,16 @@ pub struct Attempt {
 pub enum SignInError {
     #[error("no identity provider has the issuer {issuer} and the audience {client_id}")]
     NoProvider { issuer: String, client_id: String },
-    /// The text may name internal addresses, and is for the log only.
+    /// The identity provider cannot be used at present. The text may contain internal addresses, so it is only logged.
     #[error("{0}")]
     Unavailable(String),
-    /// Holds the error code of RFC 6749 section 5.2.
+    /// The provider's token endpoint refused the request. Holds its error code (RFC 6749 section 5.2).
     #[error("the token endpoint answered {0:?}")]
     Refused(String),
     #[error("the ID token is refused: {0}")]
     IdToken(String),
-    /// Holds the claims that a rule could match, with their values.
+    /// The ID token is valid, but no rule grants the person access. `claims` lists the names and values that such a
+    /// rule could match.
     #[error("no claim rule matches {name}")]
     NoRule { name: String, claims: Vec<(String, String)> },
 }
@@ -90,7 +92,7 @@ impl From<getrandom::Error> for SignInError {
 struct Endpoints {
     authorization: Url,
     token: Url,
-    /// Whether the provider takes the client's secret only in the form, and not as Basic credentials.
+    /// Whether the provider accepts the client secret only in the request body, and not as Basic credentials.
     takes_secret_in_form: bool,
 }
 
@@ -100,13 +102,13 @@ struct TokenResponse {
     error: Option<String>,
 }
 
-/// The client of one provider.
+/// Runs the authorization code flow against one identity provider.
 pub struct CodeFlow {
     client: OidcClient,
     exchange: Arc<dyn HttpExchange>,
     clock: Arc<dyn Clock>,
     id_tokens: IdTokens,
-    /// The result of the last discovery, and when it expires.
+    /// The provider's endpoints from the last OIDC discovery (or its error), and when this cached result expires.
     endpoints: Mutex<Option<(Result<Endpoints, ProviderError>, Monotonic)>>,
     token_requests: Semaphore,
 }
@@ -118,7 +120,7 @@ impl CodeFlow {
         Self { client, exchange, clock, id_tokens, endpoints: Mutex::default(), token_requests }
     }
 
-    /// The identity provider whose claim rules apply to people.
+    /// Finds the configured identity provider whose issuer and audience match the web interface's OIDC client.
     pub fn provider<'a>(&self, snapshot: &'a Snapshot) -> Result<&'a IdentityProvider, SignInError> {
         let found = snapshot.identity_providers.iter().find(|provider| self.client.is_audience_of(&provider.settings));
         let OidcClient { issuer, id, .. } = &self.client;
@@ -144,7 +146,7 @@ impl CodeFlow {
         Ok((url, attempt))
     }
 
-    /// Exchanges the code for an ID token, and finds the claim rule that matches it.
+    /// Exchanges the authorization code for an ID token, and finds the sign-in rule that matches the token's claims.
     pub async fn finish(&self, attempt: &Attempt, code: &str, snapshot: &Snapshot) -> Result<JwtGrant, SignInError> {
         let provider = self.provider(snapshot)?;
         let token = self.id_token(attempt, code).await?;
@@ -156,21 +158,22 @@ impl CodeFlow {
         })?;
         let (sub, name) = person(&claims, &attempt.nonce, &self.client.id)?;
         let rules = snapshot.claim_rules.values().filter(|rule| rule.settings.provider == provider.id);
-        let Some(rule) = claims::most_specific(rules, &claims) else {
+        let Some(rule) = claim_rule_matching::most_specific(rules, &claims) else {
             return Err(SignInError::NoRule { name, claims: listed(&claims) });
         };
         let subject = Subject::Person(rule.id.0, format!("{sub} at {}", provider.settings.issuer));
         Ok(JwtGrant { subject, admission: Some(Admission(rule.admission.0)), name, scopes: None })
     }
 
-    /// Holds the lock during a discovery, so that there is only one at a time.
+    /// Returns the provider's endpoints, from the cache or by OIDC discovery. The lock is held during a discovery, so
+    /// that only one runs at a time.
     async fn endpoints(&self) -> Result<Endpoints, ProviderError> {
         let mut cached = self.endpoints.lock().await;
         if let Some((result, _)) = cached.as_ref().filter(|(_, until)| self.clock.monotonic() < *until) {
             return result.clone();
         }
         let result = self.discover().await;
-        let validity = if result.is_ok() { ENDPOINTS_VALIDITY } else { limits::FAULT_TTL };
+        let validity = if result.is_ok() { PROVIDER_METADATA_TTL } else { limits::FAULT_TTL };
         *cached = Some((result.clone(), self.clock.monotonic().after(validity)));
         result
     }
@@ -212,7 +215,7 @@ fn random() -> Result<String, getrandom::Error> {
     Ok(URL_SAFE_NO_PAD.encode(bytes))
 }
 
-/// The headers and the form of RFC 6749 section 4.1.3.
+/// Builds the headers and the form body of an access token request (RFC 6749 section 4.1.3).
 fn token_request(client: &OidcClient, is_secret_in_form: bool, attempt: &Attempt, code: &str) -> (HeaderMap, String) {
     let mut headers = HeaderMap::new();
     let mut form = form_urlencoded::Serializer::new(String::new());
@@ -222,7 +225,7 @@ fn token_request(client: &OidcClient, is_secret_in_form: bool, attempt: &Attempt
         .append_pair("code_verifier", &attempt.verifier);
     match &client.secret {
         Some(secret) if !is_secret_in_form => {
-            // Section 2.3.1: both parts are form-encoded first.
+            // RFC 6749 section 2.3.1: the client id and the secret are form-encoded first.
             let encoded = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
             let pair = STANDARD.encode(format!("{}:{}", encoded(&client.id), encoded(secret.expose())));
             let mut value = HeaderValue::from_str(&format!("Basic {pair}")).expect("Base64 is a valid header value");
@@ -231,14 +234,16 @@ fn token_request(client: &OidcClient, is_secret_in_form: bool, attempt: &Attempt
         }
         secret => {
             form.append_pair("client_id", &client.id);
-            form.extend_pairs(secret.iter().map(|secret| ("client_secret", secret.expose())));
+            if let Some(secret) = secret {
+                form.append_pair("client_secret", secret.expose());
+            }
         }
     }
     (headers, form.finish())
 }
 
-/// Checks that a token was issued for this attempt (section 3.1.3.7). Returns `sub`, which identifies the person (section
-/// 5.7), and a name to display.
+/// Checks that an ID token was issued for this sign-in (OpenID Connect Core 1.0 section 3.1.3.7). Returns `sub`, which
+/// identifies the person (section 5.7), and a name to display.
 fn person<'a>(claims: &'a Claims, nonce: &str, client_id: &str) -> Result<(&'a str, String), SignInError> {
     let text = |name: &str| claims.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
     let refused = |reason: &str| SignInError::IdToken(reason.to_owned());

@@ -10,7 +10,8 @@ use super::request::{self, ProviderError, ProviderErrorKind};
 const NOT_A_CONFIGURATION: &str = "it is not an OpenID provider configuration";
 const OTHER_ISSUER: &str = "its issuer is not exactly the configured one";
 
-/// The fields of section 3 that are used. Providers for CI jobs have no endpoints besides that of their keys.
+/// The fields of the discovery document (section 3) that Roadstead uses. The endpoints are optional, because providers
+/// for CI jobs publish only their keys.
 #[derive(Deserialize)]
 pub(super) struct Discovery {
     issuer: String,
@@ -22,21 +23,18 @@ pub(super) struct Discovery {
 
 impl Discovery {
     pub(super) async fn fetch(exchange: &dyn HttpExchange, issuer: &WebUrl) -> Result<Self, ProviderError> {
-        let mut url = request::parse(issuer)?;
-        url.set_query(None);
-        if let Ok(mut path) = url.path_segments_mut() {
-            // Section 4.1: a slash at the end of the issuer is removed first.
-            path.pop_if_empty().extend([".well-known", "openid-configuration"]);
-        }
+        // OpenID Connect Discovery section 4.1: a trailing slash of the issuer is removed before the path is appended.
+        let url = request::below(request::parse(issuer)?, &[".well-known", "openid-configuration"]);
         let document = request::get_ok(exchange, &url).await?;
         let unusable = |reason| ProviderError::new(&url, ProviderErrorKind::Content(reason));
         let discovery: Self = serde_json::from_slice(&document).map_err(|_| unusable(NOT_A_CONFIGURATION))?;
-        // Section 4.3: the issuers must be equal, or one provider could impersonate another.
+        // The document's issuer must equal the configured one (OpenID Connect Discovery section 4.3). Otherwise one
+        // provider could impersonate another.
         if discovery.issuer == issuer.as_str() { Ok(discovery) } else { Err(unusable(OTHER_ISSUER)) }
     }
 
-    /// Accepts an address of the document if it uses HTTPS or the scheme of the issuer. It may be on another host, as the
-    /// keys of Kubernetes clusters are. The issuer is trusted to name it.
+    /// Parses an endpoint URL from the discovery document. It must use HTTPS, unless the issuer itself uses plain HTTP.
+    /// Its host may differ from the issuer's, as is common for the key URL of a Kubernetes cluster.
     pub(super) fn endpoint(&self, address: &str) -> Option<Url> {
         let url = Url::parse(address.parse::<WebUrl>().ok()?.as_str()).ok()?;
         (url.scheme() == "https" || self.issuer.starts_with("http:")).then_some(url)

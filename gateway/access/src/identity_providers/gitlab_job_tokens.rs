@@ -12,8 +12,8 @@ use roadstead_base::headers::client_address::ClientNetwork;
 use roadstead_base::http_exchange::HttpExchange;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
 use roadstead_base::memory::bounded_cache::Cache;
-use roadstead_base::metadata::snapshot::Snapshot;
 use roadstead_base::single_flight::SingleFlight;
+use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::identity_provider::WebUrl;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::TokenHash;
@@ -26,17 +26,15 @@ use url::Url;
 use super::request::{self, ProviderError, ProviderErrorKind, ProviderResponse};
 use crate::authentication::error::AuthError;
 use crate::authentication::jwt::Subject;
-use crate::identity_providers::job::Job;
+use crate::identity_providers::external_identity::ExternalIdentity;
 
 /// How long a job that GitLab confirmed is accepted without another request. Docker signs in for each image of a job. A
 /// job that has ended can sign in for at most this long.
-const JOB_VALIDITY: Duration = Duration::from_secs(60);
-/// How long a token that GitLab does not know is refused without another request. A new token may not have reached
-/// GitLab's database replica yet.
-const UNKNOWN_JOB_VALIDITY: Duration = Duration::from_secs(10);
+const JOB_VALIDITY: Duration = Duration::from_mins(1);
 /// How long a confirmed job is accepted while GitLab is unavailable. A restart of GitLab takes a few minutes.
-const JOB_STALE_IF_ERROR: Duration = Duration::from_secs(5 * 60);
-/// Cached answers: more than the jobs that sign in within five minutes. Each takes about 300 bytes.
+const JOB_STALE_IF_ERROR: Duration = Duration::from_mins(5);
+/// The maximum number of cached answers from GitLab. It exceeds the number of jobs expected to sign in within five
+/// minutes. Each answer takes about 300 bytes.
 const JOBS_IN_MEMORY: u64 = 10_000;
 /// Concurrent requests to GitLab; further ones wait. This limits the load that invented tokens cause.
 const CONCURRENT_JOB_REQUESTS: usize = 16;
@@ -49,7 +47,7 @@ struct RunningJob {
     id: u64,
 }
 
-/// `None` if the token belongs to no running job.
+/// GitLab's answer about a job token: the job, or `None` if the token belongs to no running job.
 type JobLookup = Option<RunningJob>;
 
 type JobTokenKey = (WebUrl, TokenHash);
@@ -58,10 +56,12 @@ type JobTokenKey = (WebUrl, TokenHash);
 pub(super) struct GitLabJobs {
     exchange: Arc<dyn HttpExchange>,
     cache: Cache<JobTokenKey, (JobLookup, Monotonic)>,
-    /// The answers for unknown tokens. Separate, so that invented tokens displace no confirmed job.
+    /// Caches the tokens that GitLab does not know. This is a separate cache, so that invented tokens cannot evict
+    /// valid ones.
     unknown: Cache<JobTokenKey, (JobLookup, Monotonic)>,
     lookups: SingleFlight<JobTokenKey, Result<JobLookup, ProviderError>>,
-    /// Concurrent requests to GitLab, by client: invented tokens from some clients do not delay the jobs of others.
+    /// Limits concurrent requests to GitLab per client network, so that clients with invented tokens do not delay other
+    /// clients.
     limits: ConcurrencyLimits<ClientNetwork>,
 }
 
@@ -83,14 +83,15 @@ impl GitLabJobs {
         snapshot: &Snapshot,
         client: IpAddr,
         now: Monotonic,
-    ) -> Result<Job, AuthError> {
+    ) -> Result<ExternalIdentity, AuthError> {
         let instance = snapshot.gitlab.as_ref().ok_or(AuthError::Unknown)?;
         let job = self.look_up(&instance.url, token, client, now).await;
         let job = job.map_err(|error| AuthError::Unavailable(error.to_string()))?;
         let RunningJob { project, id } = job.ok_or(AuthError::Unknown)?;
-        // The project rule is looked up at sign-in, and again on each use of the issued JWT. GitLab does not report
-        // when the job will end.
-        Ok(Job { name: format!("{project} job {id}"), subject: Subject::Project(project.to_string()), ends_at: None })
+        // Whether the project is allowed is not checked here. That is done at sign-in, and again on each use of the
+        // issued JWT. `ends_at` is `None`, because GitLab does not report when the job will end.
+        let name = format!("{project} job {id}").into();
+        Ok(ExternalIdentity { name, subject: Subject::Project(project.to_string()), ends_at: None })
     }
 
     async fn look_up(
@@ -113,7 +114,8 @@ impl GitLabJobs {
         let unknown = self.unknown.clone();
         let cache_key = key.clone();
         let token = token.clone();
-        // Dropped when the client disconnects. A request that has not been sent by then is not sent.
+        // `waiting` is dropped when the client disconnects. If the request to GitLab is still queued then, it is not
+        // sent.
         let waiting = Arc::new(());
         let client = JobRequester { network: client.into(), waiting: Arc::downgrade(&waiting) };
         let request = move || async move {
@@ -131,7 +133,8 @@ impl GitLabJobs {
         let stale = cached.filter(|(job, at)| job.is_some() && now.since(*at) < JOB_STALE_IF_ERROR);
         let lookup = self.lookups.run(key, request);
         let lookup = async {
-            // Held until the lookup ends.
+            // Keeps `waiting` alive until the lookup ends. It shows the queued request to GitLab that its client is
+            // still there.
             let _waiting = waiting;
             let cancelled = || ProviderError::of(instance, ProviderErrorKind::Cancelled);
             lookup.await.map_or_else(|_| Err(cancelled()), |(job, _)| job)
@@ -146,7 +149,8 @@ impl GitLabJobs {
 }
 
 fn is_fresh(job: &JobLookup, at: Monotonic, now: Monotonic) -> bool {
-    let validity = if job.is_some() { JOB_VALIDITY } else { UNKNOWN_JOB_VALIDITY };
+    // "Unknown token" is cached only briefly, because a new token may not have reached GitLab's database replica yet.
+    let validity = if job.is_some() { JOB_VALIDITY } else { limits::NOT_HERE_TTL };
     now.since(at) < validity
 }
 
@@ -155,7 +159,7 @@ struct JobRequester {
     waiting: Weak<()>,
 }
 
-/// Waits for a slot, then sends the request to GitLab.
+/// Waits until the concurrency limit allows another request, and then asks GitLab for the token's job.
 async fn request_limited(
     requests: &ConcurrencyLimits<ClientNetwork>,
     client: &JobRequester,
@@ -184,12 +188,8 @@ async fn request_job(
     // A token that is not a valid header value is not a job token.
     let Ok(mut value) = HeaderValue::from_str(token.expose()) else { return Ok(None) };
     value.set_sensitive(true);
-    let mut url = Url::parse(instance.as_str()).map_err(|_| ProviderError::of(instance, ProviderErrorKind::Url))?;
-    let base = url.clone();
-    url.set_query(None);
-    if let Ok(mut path) = url.path_segments_mut() {
-        path.pop_if_empty().extend(["api", "v4", "job"]);
-    }
+    let base = request::parse(instance)?;
+    let url = request::below(base.clone(), &["api", "v4", "job"]);
     let ProviderResponse { status, body } =
         request::get(exchange, &url, HeaderMap::from_iter([(JOB_TOKEN, value)])).await?;
     match status {
@@ -217,7 +217,7 @@ const NOT_A_JOB: &str = "it is not a job";
 const OTHER_URL: &str =
     "the job's web_url is not below the configured URL of GitLab; configure the external_url of the GitLab instance";
 
-/// Parses a response of the instance at `base`.
+/// Parses GitLab's response to `GET /api/v4/job`. `base` is the URL of the GitLab instance.
 fn parse(base: &Url, body: &[u8]) -> Result<JobLookup, &'static str> {
     let job: JobResponse = serde_json::from_slice(body).map_err(|_| NOT_A_JOB)?;
     // A job that is being cancelled still runs its `after_script`, and GitLab still accepts its token.
@@ -231,7 +231,8 @@ fn parse(base: &Url, body: &[u8]) -> Result<JobLookup, &'static str> {
     let prefix = base.path().trim_end_matches('/');
     let path = url.path().strip_prefix(prefix).and_then(|path| path.strip_prefix('/')).ok_or(OTHER_URL)?;
     let project = path.strip_suffix(&format!("/-/jobs/{}", job.id)).ok_or(NOT_A_JOB)?;
-    // GitLab's own rule for project paths. Project rules must not match anything else.
+    // Only the characters that GitLab allows in project paths are accepted, so that access rules are never matched
+    // against anything but a real project path.
     let is_valid = |segment: &str| {
         !segment.is_empty() && segment.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte))
     };

@@ -23,15 +23,16 @@ use super::discovery::Discovery;
 use super::key_algorithms::KeySet;
 use super::request::{self, ProviderError, ProviderErrorKind};
 
-/// How long a provider's keys are used without fetching them again. A withdrawn key is refused after this time.
-const PROVIDER_KEYS_VALIDITY: Duration = Duration::from_secs(3600);
+/// How long a provider's keys and endpoints are used without fetching them again. A withdrawn key is refused after this
+/// time.
+pub(super) const PROVIDER_METADATA_TTL: Duration = Duration::from_hours(1);
 /// How long cached keys are used while the provider is unavailable. A day is enough to notice the outage.
-const PROVIDER_KEYS_STALE_IF_ERROR: Duration = Duration::from_secs(24 * 3600);
+const PROVIDER_KEYS_STALE_IF_ERROR: Duration = Duration::from_hours(24);
 /// Shortest interval between two fetches while cached keys are usable. A new key is accepted within half a minute, and
 /// invented key ids cost the provider two requests a minute.
 const PROVIDER_KEYS_FETCH_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Where keys are fetched from. Providers with the same issuer share them.
+/// Where a provider's signing keys are fetched from. Providers with an equal value share one cache entry.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct KeySource {
     issuer: WebUrl,
@@ -46,18 +47,10 @@ impl KeySource {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum KeyFreshness {
-    /// The cached keys, if they are valid.
+    /// The caller accepts the cached keys if they have not expired.
     Valid,
-    /// Newer keys than the cached ones, if a fetch is due.
+    /// The caller needs newer keys than the cached ones. They are fetched unless the last fetch was too recent.
     Newer,
-}
-
-#[derive(Debug, Clone, thiserror::Error)]
-pub(super) enum KeysUnavailable {
-    #[error(transparent)]
-    Fetch(#[from] ProviderError),
-    #[error("the request for the provider's keys was cancelled")]
-    Cancelled,
 }
 
 /// Fetches and caches the keys of all providers.
@@ -81,7 +74,7 @@ impl CachedKeys {
     fn usable(&self, now: Monotonic) -> Option<(&Arc<KeySet>, bool)> {
         let (keys, fetched_at) = self.keys.as_ref()?;
         let age = now.since(*fetched_at);
-        (age < PROVIDER_KEYS_STALE_IF_ERROR).then_some((keys, age >= PROVIDER_KEYS_VALIDITY))
+        (age < PROVIDER_KEYS_STALE_IF_ERROR).then_some((keys, age >= PROVIDER_METADATA_TTL))
     }
 
     /// Whether to fetch the keys now.
@@ -91,37 +84,36 @@ impl CachedKeys {
             return false;
         }
         let (count, last) = self.fetches;
-        // Without keys every sign-in fails, so the next fetch comes sooner.
+        // Without usable keys every sign-in fails, so a shorter interval between fetches applies.
         let interval = if usable.is_some() { PROVIDER_KEYS_FETCH_INTERVAL } else { limits::FAULT_TTL };
         count == 0 || now.since(last) >= interval
     }
 
-    /// The cached keys, or the reason why there are none.
-    fn outcome(&self, required: KeyFreshness, now: Monotonic) -> Result<Arc<KeySet>, KeysUnavailable> {
-        match (self.usable(now), &self.error) {
-            // The last fetch failed, so it is unknown whether the provider has newer keys.
-            (_, Some(error)) if required == KeyFreshness::Newer => Err(error.clone().into()),
-            (Some((keys, _)), _) => Ok(Arc::clone(keys)),
-            (None, Some(error)) => Err(error.clone().into()),
-            (None, None) => Err(KeysUnavailable::Cancelled),
-        }
+    /// The cached keys, or the reason why there are none. `None` if no fetch has ended yet.
+    fn outcome(&self, required: KeyFreshness, now: Monotonic) -> Option<Result<Arc<KeySet>, ProviderError>> {
+        // A caller that needs newer keys gets the error of a failed fetch and not the cached keys, because it is
+        // unknown whether the provider has newer ones.
+        let usable = self.usable(now).filter(|_| required == KeyFreshness::Valid || self.error.is_none());
+        usable.map(|(keys, _)| Ok(Arc::clone(keys))).or_else(|| self.error.clone().map(Err))
     }
 }
 
 impl ProviderKeys {
     pub(super) fn new(exchange: Arc<dyn HttpExchange>) -> Self {
-        // The cache evicts the keys of providers that were removed.
+        // The keys of deleted providers are never removed explicitly. The cache evicts them when it is full.
         let capacity = u64::try_from(limits::IDENTITY_PROVIDERS_MAX).unwrap_or(u64::MAX).saturating_mul(2);
         Self { exchange, cache: Cache::new(capacity), fetches: SingleFlight::default() }
     }
 
-    /// Returns the keys of `source`, and fetches them first if that is due.
+    /// Returns the signing keys of the provider at `source`. Fetches them first if the cached ones are missing or too
+    /// old.
     pub(super) async fn of(
         &self,
         source: &KeySource,
         required: KeyFreshness,
         now: Monotonic,
-    ) -> Result<Arc<KeySet>, KeysUnavailable> {
+    ) -> Result<Arc<KeySet>, ProviderError> {
+        let cancelled = || ProviderError::of(&source.issuer, ProviderErrorKind::Cancelled);
         let cached = self.cache.get_or_default(source);
         let (is_due, has_keys, count) = {
             let cached = cached.lock();
@@ -132,7 +124,7 @@ impl ProviderKeys {
             let key = source.clone();
             let shared = Arc::clone(&cached);
             let update = move || async move {
-                // Another request may have fetched the keys since the check above.
+                // The fetch is skipped if another request has fetched the keys since this one read the fetch counter.
                 if shared.lock().fetches.0 == count {
                     let timeout = limits::IDENTITY_TIMEOUT;
                     let fetched = tokio::time::timeout(timeout, fetch(&*exchange, &key)).await;
@@ -146,10 +138,10 @@ impl ProviderKeys {
                 // The cached keys are still usable, so the client waits only briefly for the provider.
                 let _ = tokio::time::timeout(limits::UPSTREAM_STALE_DEADLINE, fetch).await;
             } else {
-                fetch.await.map_err(|_| KeysUnavailable::Cancelled)?;
+                fetch.await.map_err(|_| cancelled())?;
             }
         }
-        cached.lock().outcome(required, now)
+        cached.lock().outcome(required, now).ok_or_else(cancelled)?
     }
 }
 

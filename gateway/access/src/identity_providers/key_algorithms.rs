@@ -20,10 +20,10 @@ struct ProviderKey {
 /// Why there is no key for a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum KeyNotFound {
-    /// The provider has no key with this id, or no matching key for a token without a key id. It may have published a
-    /// new one.
+    /// No key has the token's key id, or the token has no key id and no key fits its algorithm. The provider may have
+    /// published a new key since the last fetch.
     Unknown,
-    /// The key has other algorithms, or several keys match a token without a key id.
+    /// The key does not support the token's algorithm, or the token has no key id and several keys fit.
     Unsuitable,
 }
 
@@ -33,7 +33,7 @@ struct JwkSet {
 }
 
 impl KeySet {
-    /// Parses a key set. Unusable keys are skipped, because the others may be usable.
+    /// Parses a JWK set. A key that cannot be used is skipped, so that it does not invalidate the whole set.
     pub(super) fn parse(document: &[u8]) -> Option<Self> {
         let document: JwkSet = serde_json::from_slice(document).ok()?;
         Some(Self(document.keys.into_iter().filter_map(ProviderKey::parse).collect()))
@@ -103,7 +103,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use roadstead_base::secrets::jwt_algorithms;
+    use roadstead_base::secrets::jwt_crypto;
 
     /// An RSA key, and two tokens that were signed with its private key when this test was written. All public
     /// providers sign with RSA.
@@ -137,7 +137,7 @@ mod tests {
     }
 
     fn verifies(keys: &KeySet, token: &str, algorithm: Algorithm) -> bool {
-        jwt_algorithms::install();
+        jwt_crypto::install();
         let mut validation = Validation::new(algorithm);
         validation.validate_exp = false;
         validation.validate_aud = false;

@@ -1,10 +1,10 @@
 //! Identifies CI jobs and people by what another system confirms: an ID token of an OpenID Connect provider, or a job token of GitLab.
 
-mod claims;
+mod claim_rule_matching;
 pub mod code_flow;
 mod discovery;
+pub(crate) mod external_identity;
 mod gitlab_job_tokens;
-pub(crate) mod job;
 mod jwks_cache;
 mod key_algorithms;
 mod oidc_id_tokens;
@@ -17,33 +17,33 @@ use gitlab_job_tokens::GitLabJobs;
 use oidc_id_tokens::IdTokens;
 use roadstead_base::config::OidcClient;
 use roadstead_base::http_exchange::HttpExchange;
-use roadstead_base::metadata::snapshot::Snapshot;
+use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::limits;
 use roadstead_proto::time::Timestamp;
 
-use crate::authentication::credentials::CredentialKind;
 use crate::authentication::error::AuthError;
-use crate::identity_providers::job::Job;
+use crate::authentication::parse_authorization_header::CredentialKind;
+use crate::identity_providers::external_identity::ExternalIdentity;
 
-/// Verifies the credentials of CI jobs.
-pub struct Jobs {
+/// Verifies the tokens that identity providers and GitLab issue to CI jobs.
+pub struct IdentityProviders {
     id_tokens: IdTokens,
     gitlab: GitLabJobs,
     clock: Arc<dyn Clock>,
 }
 
-impl Jobs {
-    /// Sends requests to CI systems over `exchange`. The network policy for upstreams does not apply to it. CI systems
-    /// are mostly on internal networks, which the creators of upstreams must not reach, but only admins configure CI
-    /// systems. Their answers are never shown to clients.
+impl IdentityProviders {
+    /// Requests to identity providers and GitLab are sent over `exchange`. They are exempt from the network policy that
+    /// keeps upstreams away from internal addresses. That is safe because only admins configure these systems, and
+    /// their responses are never shown to clients.
     pub fn new(exchange: Arc<dyn HttpExchange>, clock: Arc<dyn Clock>) -> Self {
         let id_tokens = IdTokens::new(Arc::clone(&exchange), Arc::clone(&clock));
         Self { id_tokens, gitlab: GitLabJobs::new(exchange), clock }
     }
 
-    /// Refuses ID tokens whose audience is the client of the web interface.
+    /// Sets the web interface's OIDC client. ID tokens that were issued to this client are then refused as passwords.
     #[must_use]
     pub fn with_web_client(mut self, client: Option<OidcClient>) -> Self {
         self.id_tokens.web_client = client;
@@ -58,7 +58,7 @@ impl Jobs {
         snapshot: &Snapshot,
         client: IpAddr,
         now: Timestamp,
-    ) -> Result<Job, AuthError> {
+    ) -> Result<ExternalIdentity, AuthError> {
         if secret.expose().len() > limits::PASSWORD_MAX {
             return Err(AuthError::Unknown);
         }

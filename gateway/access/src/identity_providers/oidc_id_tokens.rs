@@ -4,8 +4,8 @@
 //! with one of the key's algorithms, its audience (`aud`) is the configured one, and it is valid now by Roadstead's
 //! clock.
 //!
-//! The provider of the web interface accepts no token that a client presents. A CI job can choose the audience of its ID
-//! token, and could otherwise match the claim rules for people.
+//! A client cannot use an ID token of the web interface's provider as a password. A CI job can choose the audience of
+//! its ID token, so it could otherwise match the claim rules that are meant for people.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use jsonwebtoken::{Algorithm, Header, Validation};
 use roadstead_base::config::OidcClient;
 use roadstead_base::http_exchange::HttpExchange;
-use roadstead_base::metadata::snapshot::Snapshot;
+use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::identity_provider::IdentityProvider;
 use roadstead_proto::configuration::secret::Secret;
@@ -22,12 +22,13 @@ use roadstead_proto::time::Timestamp;
 use serde_json::Value;
 use tracing::info;
 
-use super::claims::{self, Claims};
-use super::jwks_cache::{KeyFreshness, KeySource, KeysUnavailable, ProviderKeys};
+use super::claim_rule_matching::{self, Claims};
+use super::jwks_cache::{KeyFreshness, KeySource, ProviderKeys};
 use super::key_algorithms::{KeyNotFound, KeySet};
+use super::request::ProviderError;
 use crate::authentication::error::AuthError;
 use crate::authentication::jwt::Subject;
-use crate::identity_providers::job::Job;
+use crate::identity_providers::external_identity::ExternalIdentity;
 
 pub(super) struct IdTokens {
     keys: ProviderKeys,
@@ -58,12 +59,13 @@ pub(super) enum IdTokenRefusal {
     NotYetValid,
 }
 
-/// Why sign-in failed. If several providers were tried, a later variant is more informative than an earlier one.
+/// Why a sign-in with an ID token failed. The variants are ordered from the least to the most informative, which
+/// decides the error to report if several providers were tried.
 #[derive(Debug)]
 pub(super) enum IdTokenError {
     Refused(IdTokenRefusal),
     NoRule(String),
-    NoKeys(KeysUnavailable),
+    NoKeys(ProviderError),
 }
 
 impl IdTokenError {
@@ -98,7 +100,12 @@ impl IdTokens {
     }
 
     /// Returns the job that a token belongs to.
-    pub(super) async fn verify(&self, token: &Secret, snapshot: &Snapshot, now: Timestamp) -> Result<Job, AuthError> {
+    pub(super) async fn verify(
+        &self,
+        token: &Secret,
+        snapshot: &Snapshot,
+        now: Timestamp,
+    ) -> Result<ExternalIdentity, AuthError> {
         self.find_job(token, snapshot, now).await.map_err(|error| {
             if let IdTokenError::Refused(refusal) = &error {
                 info!(%refusal, "ID token refused");
@@ -107,9 +114,15 @@ impl IdTokens {
         })
     }
 
-    async fn find_job(&self, token: &Secret, snapshot: &Snapshot, now: Timestamp) -> Result<Job, IdTokenError> {
+    async fn find_job(
+        &self,
+        token: &Secret,
+        snapshot: &Snapshot,
+        now: Timestamp,
+    ) -> Result<ExternalIdentity, IdTokenError> {
         header(token)?;
-        // Not verified yet. It only selects the providers whose keys are tried.
+        // The token's claims are decoded here without verification. They only select the providers whose keys are
+        // tried.
         let unverified = jsonwebtoken::dangerous::insecure_decode_claims::<Claims>(token.expose());
         let unverified = unverified.map_err(|_| IdTokenRefusal::Malformed)?;
         let has_issuer = |provider: &&IdentityProvider| is_from(&unverified, provider);
@@ -120,8 +133,8 @@ impl IdTokens {
         let mut error = IdTokenError::from(IdTokenRefusal::Audience);
         // Several providers may have the same issuer: for different audiences, or because several clusters use the same
         // issuer with different keys.
-        for provider in
-            providers.filter(|provider| claims::has_audience(&unverified, provider.settings.audience.as_str()))
+        for provider in providers
+            .filter(|provider| claim_rule_matching::has_audience(&unverified, provider.settings.audience.as_str()))
         {
             match self.verify_with(token, provider, snapshot, now).await {
                 Ok(job) => return Ok(job),
@@ -138,15 +151,19 @@ impl IdTokens {
         provider: &IdentityProvider,
         snapshot: &Snapshot,
         now: Timestamp,
-    ) -> Result<Job, IdTokenError> {
+    ) -> Result<ExternalIdentity, IdTokenError> {
         if self.web_client.as_ref().is_some_and(|client| client.is_audience_of(&provider.settings)) {
             return Err(IdTokenRefusal::WebClient.into());
         }
         let (claims, ends_at) = self.claims(token, provider, now).await?;
-        let name = claims::job_name(provider.settings.kind, &claims);
+        let name = claim_rule_matching::job_name(provider.settings.kind, &claims);
         let rules = snapshot.claim_rules.values().filter(|rule| rule.settings.provider == provider.id);
-        match claims::most_specific(rules, &claims) {
-            Some(rule) => Ok(Job { subject: Subject::claim_rule(rule.id), name, ends_at: Some(ends_at) }),
+        match claim_rule_matching::most_specific(rules, &claims) {
+            Some(rule) => Ok(ExternalIdentity {
+                subject: Subject::ClaimRule(rule.id.0),
+                name: name.into(),
+                ends_at: Some(ends_at),
+            }),
             None => Err(IdTokenError::NoRule(name)),
         }
     }
@@ -163,7 +180,8 @@ impl IdTokens {
         let keys =
             self.keys.of(&source, KeyFreshness::Valid, self.clock.monotonic()).await.map_err(IdTokenError::NoKeys)?;
         let claims = match verified_claims(token, header, &keys) {
-            // The provider may have published a new key.
+            // The token's key is not in the cache. The provider may have published a new key, so the keys are fetched
+            // again.
             Err(IdTokenRefusal::Key) => {
                 let keys = self
                     .keys
@@ -195,14 +213,16 @@ fn verified_claims(token: &Secret, header: &Header, keys: &KeySet) -> Result<Cla
         KeyNotFound::Unsuitable => IdTokenRefusal::Algorithm,
     })?;
     let mut validation = Validation::new(header.alg);
-    // [`check`] validates these, by Roadstead's clock.
+    // The library checks only the signature. The function `check` validates the audience, and checks the times against
+    // Roadstead's own clock.
     validation.validate_exp = false;
     validation.validate_nbf = false;
     validation.validate_aud = false;
     validation.required_spec_claims.clear();
     match jsonwebtoken::decode::<Claims>(token.expose(), key, &validation) {
         Ok(data) => Ok(data.claims),
-        // A token without a key id is verified with the only matching key. The provider may have replaced that key.
+        // A token without a key id was checked against the only cached key that fits. The provider may have replaced
+        // that key, so the failure is reported as an unknown key.
         Err(_) if header.kid.is_none() => Err(IdTokenRefusal::Key),
         Err(_) => Err(IdTokenRefusal::Signature),
     }
@@ -217,14 +237,14 @@ fn check(claims: &Claims, provider: &IdentityProvider, now: Timestamp) -> Result
     if !is_from(claims, provider) {
         return Err(IdTokenRefusal::Issuer);
     }
-    if !claims::has_audience(claims, provider.settings.audience.as_str()) {
+    if !claim_rule_matching::has_audience(claims, provider.settings.audience.as_str()) {
         return Err(IdTokenRefusal::Audience);
     }
-    let expiry = time(claims, "exp").ok().flatten().map(|expiry| expiry.after(limits::JWT_LEEWAY));
+    let expiry = time(claims, "exp").ok().flatten().map(|expiry| expiry.after(limits::CLOCK_LEEWAY));
     let expiry = expiry.filter(|expiry| now < *expiry).ok_or(IdTokenRefusal::Expired)?;
     for name in ["nbf", "iat"] {
         match time(claims, name) {
-            Ok(start) if start.is_none_or(|start| now.after(limits::JWT_LEEWAY) >= start) => {}
+            Ok(start) if start.is_none_or(|start| now.after(limits::CLOCK_LEEWAY) >= start) => {}
             _ => return Err(IdTokenRefusal::NotYetValid),
         }
     }

@@ -2,10 +2,9 @@
 //! an admin configured.
 
 use bytes::Bytes;
-use futures::StreamExt as _;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
-use roadstead_base::http_exchange::{ExchangeError, HttpExchange, HttpRequest, HttpResponse};
+use roadstead_base::http_exchange::{ExchangeError, HttpExchange, HttpRequest};
 use roadstead_proto::configuration::identity_provider::WebUrl;
 use roadstead_proto::limits;
 use url::Url;
@@ -26,7 +25,8 @@ pub(super) enum ProviderErrorKind {
     Timeout(std::time::Duration),
     #[error("sent a response of more than {} bytes", limits::IDENTITY_ANSWER_MAX_BYTES)]
     TooLong,
-    /// Includes redirects: they lead to another server than the configured one.
+    /// An unexpected status. This includes redirects, which are not followed because they lead away from the configured
+    /// server.
     #[error("responded with status {0}")]
     Status(StatusCode),
     #[error("sent an unusable response: {0}")]
@@ -44,13 +44,13 @@ impl ProviderError {
         Self { host, kind }
     }
 
-    /// An error for an address as it is configured.
+    /// Creates an error that names the provider by its configured URL.
     pub(super) fn of(url: &WebUrl, kind: ProviderErrorKind) -> Self {
         Self { host: url.to_string(), kind }
     }
 }
 
-/// The body of the response to a GET request is read only if the status is 200.
+/// A response from an identity provider or GitLab. For a GET request, `body` is read only if the status is 200.
 pub(super) struct ProviderResponse {
     pub(super) status: StatusCode,
     pub(super) body: Vec<u8>,
@@ -97,17 +97,14 @@ async fn send(
         ca: None,
     };
     let response = async {
-        let HttpResponse { status, body: mut chunks, .. } = exchange.send(request).await?;
-        let mut body = Vec::new();
-        while (is_post || status == StatusCode::OK)
-            && let Some(chunk) = chunks.next().await
-        {
-            body.extend_from_slice(&chunk?);
-            if body.len() > limits::IDENTITY_ANSWER_MAX_BYTES {
-                return Err(ProviderErrorKind::TooLong);
-            }
-        }
-        Ok(ProviderResponse { status, body })
+        let response = exchange.send(request).await?;
+        let status = response.status;
+        let body = if is_post || status == StatusCode::OK {
+            response.read_at_most(limits::IDENTITY_ANSWER_MAX_BYTES).await?.ok_or(ProviderErrorKind::TooLong)?
+        } else {
+            Vec::new()
+        };
+        Ok::<_, ProviderErrorKind>(ProviderResponse { status, body })
     };
     match tokio::time::timeout(timeout, response).await {
         Ok(response) => response.map_err(|kind| ProviderError::new(url, kind)),
@@ -115,8 +112,8 @@ async fn send(
     }
 }
 
-/// Returns a public document. Any type is accepted: Kubernetes has its keys only as `application/jwk-set+json` (RFC 7517 section 8.5),
-/// and answers 406 otherwise.
+/// Fetches a public JSON document, and fails unless the status is 200. Any media type is accepted, because Kubernetes
+/// serves its keys only as `application/jwk-set+json` (RFC 7517 section 8.5) and otherwise answers 406.
 pub(super) async fn get_ok(exchange: &dyn HttpExchange, url: &Url) -> Result<Vec<u8>, ProviderError> {
     let accept = HeaderValue::from_static("application/json, application/jwk-set+json, */*;q=0.1");
     let ProviderResponse { status, body } = get(exchange, url, HeaderMap::from_iter([(ACCEPT, accept)])).await?;
@@ -125,4 +122,13 @@ pub(super) async fn get_ok(exchange: &dyn HttpExchange, url: &Url) -> Result<Vec
 
 pub(super) fn parse(url: &WebUrl) -> Result<Url, ProviderError> {
     Url::parse(url.as_str()).map_err(|_| ProviderError::of(url, ProviderErrorKind::Url))
+}
+
+/// Appends path segments to a URL. The URL's query and trailing slash are removed first.
+pub(super) fn below(mut url: Url, segments: &[&str]) -> Url {
+    url.set_query(None);
+    if let Ok(mut path) = url.path_segments_mut() {
+        path.pop_if_empty().extend(segments);
+    }
+    url
 }

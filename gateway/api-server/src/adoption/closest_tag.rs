@@ -1,20 +1,23 @@
-//! Chooses the tag of a hardened repository that replaces a pulled tag.
+//! Chooses which tag of a hardened (security-minimised) image to propose in place of a tag that clients have pulled.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use roadstead_proto::image::name::Tag;
 
-/// Most tags of one version that are compared. Catalogues have some tens.
+/// Maximum number of variants of one version (`3.13-slim`, `3.13-alpine`) that are compared. Catalogues of hardened
+/// images have some tens.
 const VARIANTS_MAX: usize = 200;
-/// Most newer versions in which a fitting variant is looked for.
+/// Maximum number of newer versions that are searched for a matching variant.
 const VERSIONS_MAX: usize = 10;
-/// Variants that behave differently. They replace only a tag that has the same word.
+/// Tag suffixes of images that behave differently from the plain image. A `-dev` tag is proposed only as the
+/// replacement of a `-dev` tag, and a `-fips` tag only for a `-fips` tag.
 const SPECIAL_VARIANTS: [&str; 2] = ["dev", "fips"];
-/// The base of official images whose tag names none.
+/// The distribution that Docker's official images are based on if their tag names none.
 const DEFAULT_DISTRIBUTION: &str = "debian";
 
-/// The same tag if `listed` has it, else the most similar one of the same leading version. `listed` must be sorted.
+/// Returns `pulled` if `listed` has it, and otherwise the most similar listed tag that begins with the same version.
+/// `listed` must be sorted.
 pub(super) fn closest_tag<'a>(pulled: &Tag, listed: &'a [Tag], is_allowed: impl Fn(&Tag) -> bool) -> Option<&'a Tag> {
     let find = |text: &str| listed.binary_search_by(|tag| tag.as_str().cmp(text)).ok().map(|at| &listed[at]);
     if let Some(same) = find(pulled.as_str()).filter(|tag| is_allowed(tag)) {
@@ -33,7 +36,8 @@ pub(super) fn closest_tag<'a>(pulled: &Tag, listed: &'a [Tag], is_allowed: impl 
     candidates.max_by_key(|tag| similarity(pulled, tag))
 }
 
-/// The closest tag of the next newer version, preferably with as many numbers: `3.12` for `3.11`. `listed` must be sorted.
+/// Returns the most similar tag of the next newer version. Versions with as many components as the pulled one are
+/// preferred: `3.12` for `3.11`. `listed` must be sorted.
 pub(super) fn newer_tag<'a>(pulled: &Tag, listed: &'a [Tag], is_allowed: impl Fn(&Tag) -> bool) -> Option<&'a Tag> {
     let (pulled_version, variant) = split_version(pulled);
     let own = version_numbers(pulled_version)?;
@@ -48,7 +52,7 @@ pub(super) fn newer_tag<'a>(pulled: &Tag, listed: &'a [Tag], is_allowed: impl Fn
     newer.into_iter().take(VERSIONS_MAX).find_map(|(.., version)| closest(version))
 }
 
-/// `3.13` and `-slim` for `3.13-slim`.
+/// Splits a tag into its version and the rest: `3.13-slim` becomes `3.13` and `-slim`.
 fn split_version(tag: &Tag) -> (&str, &str) {
     tag.as_str().split_at(tag.as_str().find('-').unwrap_or(tag.as_str().len()))
 }
@@ -57,16 +61,18 @@ fn version_numbers(version: &str) -> Option<Vec<u64>> {
     version.trim_start_matches('v').split('.').map(|digits| digits.parse().ok()).collect()
 }
 
-/// Compared field by field; the greater is the more similar.
+/// How similar a candidate is to the pulled tag. Values are compared field by field, and the greater value is the more
+/// similar tag.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Similarity {
-    /// Words such as `jre` or `dev` that both tags have.
+    /// The number of words, such as `jre` or `dev`, that both the pulled tag and the candidate contain.
     shared_words: usize,
     has_same_distribution: bool,
     foreign_words: Reverse<usize>,
     names_no_distribution: bool,
     has_default_distribution: bool,
-    /// Prefers the newest release of a distribution.
+    /// The numbers in the candidate's tag. They are compared last, so that a tie goes to the newest release of a
+    /// distribution.
     numbers: Vec<u64>,
 }
 

@@ -1,9 +1,10 @@
-//! Decides where the counterpart of a pulled image is looked for.
+//! Decides which repositories are searched for the counterpart of a pulled image: the hardened image that could replace
+//! it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use roadstead_base::metadata::snapshot::{Snapshot, UpstreamView};
+use roadstead_metadata::snapshot::{Snapshot, UpstreamView};
 use roadstead_proto::configuration::counterpart::{CounterpartExceptions, CounterpartName};
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::upstream::UpstreamSettings;
@@ -12,24 +13,29 @@ use roadstead_proto::image::namespace::Namespace;
 
 use super::weeks::PulledImage;
 
-/// Registries besides Docker Hub at which a name is public if it can be pulled without credentials.
+/// Public registries other than Docker Hub. A repository name at one of them is treated as public if its upstream pulls
+/// without credentials.
 const PUBLIC_HOSTS: [&str; 6] =
     ["quay.io", "ghcr.io", "gcr.io", "mcr.microsoft.com", "registry.k8s.io", "public.ecr.aws"];
-/// Most hardened upstreams of a group at which counterparts are looked for. Each may be asked for the tags of every pulled image.
+/// The maximum number of upstreams per group that are searched for hardened replacements of pulled images. Each of them
+/// may get one request for a tag list per pulled image.
 const SEARCHED_MAX: usize = 20;
-/// Most upstreams for whose images the exceptions are kept, up to a megabyte each.
+/// Limits the cache of configured mappings from images to their hardened replacements. The cache has one entry for each
+/// upstream that images came from, and an entry takes up to a megabyte.
 const SOURCES_KEPT_MAX: usize = 32;
 
-/// A repository at a hardened upstream that may have the counterpart.
+/// A repository that may contain the hardened replacement of a pulled image.
 pub(super) struct Candidate {
     pub(super) view: Arc<UpstreamView>,
     pub(super) repository: RepositoryName,
-    /// The tag that an exception names. Without it, the tags have to be listed.
+    /// The tag of the hardened image, if a configured mapping names it. Otherwise a tag is chosen from the repository's
+    /// tag list.
     pub(super) tag: Option<Tag>,
 }
 
 impl Candidate {
-    /// Whether a pull of this tag would be sent to the upstream. `None` stands for the repository as a whole.
+    /// Whether the upstream's rules allow a pull of `tag` from this repository. `None` stands for the repository as a
+    /// whole.
     pub(super) fn allows(&self, tag: Option<&Tag>) -> bool {
         self.view.policy.allows(&self.repository, tag)
     }
@@ -39,7 +45,9 @@ impl Candidate {
 #[derive(Default)]
 pub(super) struct GroupUpstreams {
     views: BTreeMap<UpstreamId, Arc<UpstreamView>>,
-    /// The exceptions of each hardened upstream, qualified for the upstream that an image came from.
+    /// A cache of the configured mappings from images to their hardened replacements. The key is the upstream that
+    /// images came from. The value has the mappings of each hardened upstream, prepared for the host names of the key's
+    /// upstream.
     exceptions: HashMap<UpstreamId, Vec<(Arc<UpstreamView>, CounterpartExceptions)>>,
 }
 
@@ -53,17 +61,18 @@ impl GroupUpstreams {
         groups
     }
 
-    /// The oldest first.
+    /// The upstreams that are marked as serving hardened images, the oldest first.
     pub(super) fn hardened(&self) -> impl Iterator<Item = &Arc<UpstreamView>> {
         self.views.values().filter(|view| view.upstream.settings.hardened)
     }
 
-    /// Whether counterparts are looked for at all hardened upstreams.
+    /// Whether the group has so few hardened upstreams that all of them are searched.
     pub(super) fn is_fully_searched(&self) -> bool {
         self.hardened().count() <= SEARCHED_MAX
     }
 
-    /// Where to look for the counterpart of an image that came from `source`, in order.
+    /// The repositories to search, in order, for the hardened replacement of `image`. `source` is the upstream that the
+    /// image came from.
     pub(super) fn candidates(&mut self, image: &PulledImage, source: &UpstreamSettings) -> Vec<Candidate> {
         let may_be_private = Self::may_be_private(&image.repository, source);
         if self.exceptions.len() > SOURCES_KEPT_MAX {
@@ -79,16 +88,19 @@ impl GroupUpstreams {
         });
         let exception = qualified
             .iter()
-            // The owner of a shared upstream could learn a private name letter by letter, from which of its exceptions match.
+            // Another group's mappings to hardened images are not applied to a name that may be private. That group
+            // could learn the name letter by letter, by observing which of its mappings match.
             .filter(|(view, _)| view.other_group.is_none() || !may_be_private)
             .find_map(|(view, exceptions)| Some((view, exceptions.find(&image.repository, image.tag.as_ref())?)));
         let mut candidates: Vec<Candidate> = match exception {
             Some((view, exception)) => exception.counterpart.iter().map(|name| by_exception(view, name)).collect(),
-            // A request for a list of tags shows the name to the upstream.
+            // A name that may be private is not looked up, because the request for its tag list would reveal it to the
+            // hardened upstream.
             None if may_be_private => Vec::new(),
             None => self.by_name(&image.repository),
         };
-        // A digest says nothing about the version.
+        // A pull by digest has no version to compare. It gets a hardened replacement only if a configured mapping names
+        // the replacement's tag.
         candidates.retain(|one| (one.tag.is_some() || image.tag.is_some()) && one.allows(one.tag.as_ref()));
         candidates
     }
@@ -99,7 +111,8 @@ impl GroupUpstreams {
             source.url.namespace().is_some_and(|host| host.is_docker_hub() || PUBLIC_HOSTS.contains(&host.as_str()));
         let is_public = (is_official && (source.is_docker_hub() || !source.has_account()))
             || (is_public_host && !source.has_account());
-        // An upstream with owned names has delivered only those, even if no registry uses it any more.
+        // If the setting `owns` restricts an upstream to certain names, all images from it count as private. This also
+        // applies to an upstream that no registry uses any more.
         !is_public || !source.owns.patterns().is_empty()
     }
 
@@ -120,7 +133,8 @@ impl GroupUpstreams {
     }
 }
 
-/// An exception may begin with the host of the upstream, as in `docker pull`.
+/// Builds a candidate from the image name in a configured mapping. If the name begins with the upstream's own host, as
+/// it would in `docker pull`, that host is removed.
 fn by_exception(view: &Arc<UpstreamView>, name: &CounterpartName) -> Candidate {
     let is_own_host = |host: &str| Namespace::host(host).is_ok_and(|host| view.upstream.settings.serves(&host));
     let below_host = name.repository.as_str().split_once('/').filter(|(host, _)| is_own_host(host));
@@ -137,7 +151,7 @@ mod tests {
     use roadstead_proto::time::Timestamp;
 
     use super::*;
-    use roadstead_base::metadata::snapshot::UpstreamCredentials;
+    use roadstead_metadata::snapshot::UpstreamCredentials;
 
     fn at(host: &str) -> UpstreamSettings {
         UpstreamSettings::new("name", format!("https://{host}").parse().unwrap())

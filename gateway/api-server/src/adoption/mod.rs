@@ -1,14 +1,13 @@
-//! Reports on past pulls: the adoption of hardened images, and what a rule would have refused.
+//! The report on how many pulls use hardened (security-minimised) images, and which images could be replaced by them.
 //!
-//! Nothing is stored for these reports, and pulls do no work for them. A report reads the statistics by image, one query per week, and
-//! compares them with the current settings and with lists of tags in memory. A new mark or exception therefore applies to past weeks
-//! too.
+//! Nothing is stored for this report, and pulls do no work for it. The report reads the statistics by image, one query
+//! per week, and compares them with the current settings and with tag lists in memory. Marking an upstream as hardened,
+//! or configuring a replacement, therefore also changes the results for past weeks.
 
 mod closest_tag;
 mod counterparts;
 pub(crate) mod report;
-pub(crate) mod rule_trial;
 pub(crate) mod rules;
 pub mod tag_lists;
 pub(crate) mod weeks;
-mod work_limit;
+pub(crate) mod work_limit;

@@ -1,4 +1,5 @@
-//! Adds up pulls by week, team and image, and by whether their image is hardened or has a counterpart.
+//! Adds up pulls by week, team and image, and by whether the image is hardened or has a counterpart (a hardened image
+//! that could replace it).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -7,7 +8,7 @@ use std::time::Duration;
 use roadstead_api::{
     Adoption, AdoptionCounts, AdoptionWeek, Counterpart, HardenedUpstream, ReplaceableImage, TeamAdoption,
 };
-use roadstead_base::metadata::snapshot::Snapshot;
+use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::upstream::Upstream;
@@ -22,16 +23,16 @@ use super::tag_lists::{TagList, TagLists};
 use super::weeks::{AccountPulls, PulledImage, WeekOfPulls, principal_pulls, requests};
 use super::work_limit::WorkLimit;
 
-/// How long a report waits for lists of tags, all weeks together.
+/// How long one report waits in total for the tag lists of hardened upstreams.
 const LISTS_WAIT: Duration = Duration::from_secs(5);
-/// Most images whose counterpart one report looks for.
+/// Maximum number of images for which one report searches a hardened replacement.
 const IMAGES_MAX: usize = 20_000;
-/// Most teams of a report. Each has counts for every week.
+/// Maximum number of teams in a report. Each team has counts for every week.
 const TEAMS_MAX: usize = 2_000;
-/// Most principals of all replaceable images together, some 150 bytes each in the answer.
+/// Maximum number of (image, principal) rows in a report. Each row takes some 150 bytes in the response.
 const PRINCIPALS_MAX: usize = 20_000;
 
-/// The result of the search for a counterpart.
+/// The result of the search for a hardened image that could replace a pulled image.
 enum Lookup {
     Found(Counterpart),
     Absent,
@@ -39,16 +40,16 @@ enum Lookup {
     Failed,
 }
 
-/// A report that is being added up.
+/// Accumulates the report on the adoption of hardened images, one week of pulls at a time.
 pub struct AdoptionReport<'a> {
     lists: &'a TagLists,
     wait_until: Instant,
     work: WorkLimit,
     groups: HashMap<GroupId, GroupUpstreams>,
-    /// Includes upstreams that no registry uses any more.
+    /// All upstreams by ID, including those that no registry uses any more.
     upstreams: HashMap<UpstreamId, &'a Upstream>,
     lookups: HashMap<PulledImage, Lookup>,
-    /// The newest first, here and in `teams`.
+    /// The totals of each week, the newest first. The per-week counts in `teams` have the same order.
     weeks: Vec<AdoptionWeek>,
     teams: HashMap<GroupId, HashMap<String, Vec<AdoptionCounts>>>,
     team_count: usize,
@@ -57,7 +58,7 @@ pub struct AdoptionReport<'a> {
 }
 
 impl<'a> AdoptionReport<'a> {
-    /// An empty report on one group, or on all groups.
+    /// Creates an empty report for `group`, or for all groups if it is `None`.
     pub fn new(
         lists: &'a TagLists,
         configuration: &'a Configuration,
@@ -81,7 +82,7 @@ impl<'a> AdoptionReport<'a> {
         }
     }
 
-    /// Starts to fetch missing lists of tags, and uses only those that are cached.
+    /// Makes the report use only tag lists that are already cached. Missing lists are still fetched in the background.
     #[must_use]
     pub fn without_waiting(self) -> Self {
         Self { wait_until: Instant::now(), ..self }
@@ -97,7 +98,9 @@ impl<'a> AdoptionReport<'a> {
 
     /// Adds the refused requests of a week, after the pulls of all weeks. `position` is 0 for the newest week.
     pub async fn add_refused(&mut self, position: usize, mut week: WeekOfPulls) {
-        // A rule may keep a private name from a public upstream. A request for its tags would show it to the hardened one.
+        // The name of a refused image may be private: a rule may exist just to keep it from public upstreams. Searching
+        // for a hardened replacement would reveal the name to an upstream. So only Docker Hub's official images, and
+        // images that were already looked up, stay in the list.
         week.pulls.retain(|one| {
             one.image.repository.as_str().starts_with("library/") || self.lookups.contains_key(&one.image)
         });
@@ -130,7 +133,8 @@ impl<'a> AdoptionReport<'a> {
         }
     }
 
-    /// Looks up each image once, so that all weeks agree on its counterpart.
+    /// Searches for the hardened replacement of each pulled image. An image is searched only once, so that all weeks of
+    /// the report show the same replacement.
     async fn look_up(&mut self, pulls: &[AccountPulls]) {
         let mut searches = Vec::new();
         for AccountPulls { image, .. } in pulls {
@@ -180,11 +184,9 @@ impl<'a> AdoptionReport<'a> {
     pub fn finish(self) -> Adoption {
         let hardened = self.groups.values().flat_map(GroupUpstreams::hardened).map(|view| &view.upstream);
         let hardened: BTreeMap<_, _> = hardened.map(|upstream| (upstream.id, upstream)).collect();
-        let hardened_upstreams = hardened.into_values().map(|upstream| HardenedUpstream {
-            id: upstream.id.0,
-            name: upstream.settings.name.clone(),
-            created_at: upstream.created_at.into(),
-        });
+        let hardened_upstreams = hardened
+            .into_values()
+            .map(|upstream| HardenedUpstream { id: upstream.id.0, name: upstream.settings.name.clone() });
         Adoption {
             hardened_upstreams: hardened_upstreams.collect(),
             total: self.weeks.iter().map(|week| week.counts).fold(AdoptionCounts::default(), sum),
@@ -198,7 +200,8 @@ impl<'a> AdoptionReport<'a> {
     }
 }
 
-/// The same version at any candidate comes before a newer one.
+/// Finds the hardened replacement of an image. All candidates are searched for the pulled version before any is
+/// searched for a newer version.
 fn first_counterpart(lists: &TagLists, image: &PulledImage, candidates: &[Candidate]) -> Lookup {
     let mut lookup = Lookup::Absent;
     for is_newer in [false, true] {
@@ -222,7 +225,7 @@ fn first_counterpart(lists: &TagLists, image: &PulledImage, candidates: &[Candid
                 return Lookup::Found(Counterpart { upstream_id, image, tag: tag.to_string(), is_newer });
             }
         }
-        // A list that is missing may have the same version.
+        // If a tag list is unavailable, it might contain the pulled version, so no newer version is proposed.
         if !matches!(lookup, Lookup::Absent) {
             break;
         }
@@ -268,7 +271,9 @@ fn images(
         let Some(Lookup::Found(counterpart)) = lookups.get(&image) else { continue };
         accounts.sort_by(|one, other| (requests(other.1), &one.0).cmp(&(requests(one.1), &other.0)));
         let mut total = Counts::default();
-        accounts.iter().for_each(|(_, counts)| total.add(*counts));
+        for (_, counts) in &accounts {
+            total.add(*counts);
+        }
         let teams: BTreeSet<&str> = accounts.iter().map(|(account, _)| team(account)).collect();
         images.push(ReplaceableImage {
             group_id: image.group.0,

@@ -1,7 +1,8 @@
-//! What the rules of a registry do to the images of the report, and how a new rule would name their counterparts.
+//! Adds two things to each image of the adoption report: the registry's rules that apply to it, and the name by which a
+//! new rule would refer to its hardened replacement.
 
 use roadstead_api::{Adoption, AppliedRule, Counterpart};
-use roadstead_base::metadata::snapshot::{RegistryView, Snapshot};
+use roadstead_metadata::snapshot::{RegistryView, Snapshot};
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::{Effect, ImageRules};
 use roadstead_proto::image::name::{RepositoryName, Tag};
@@ -39,7 +40,9 @@ fn applied(rules: &ImageRules, repository: &RepositoryName, tag: Option<&Tag>) -
     })
 }
 
-/// With the host, unless the upstream is the first that is asked: an earlier one may have the same name.
+/// The name by which clients pull the hardened image through this registry, or `None` if there is no such name. The
+/// name includes the upstream's host, because an upstream earlier in the lookup order may have an image of the same
+/// name. The host can be left out for the first upstream.
 fn name_in(view: &RegistryView, Counterpart { upstream_id, image, tag, .. }: &Counterpart) -> Option<String> {
     let id = UpstreamId(*upstream_id);
     let needs_host = view.upstream(id)?.upstream.settings.needs_host();

@@ -24,18 +24,19 @@ use tracing::warn;
 
 use super::counterparts::Candidate;
 
-/// Catalogues gain a version every few weeks.
-const LIST_VALIDITY: Duration = Duration::from_secs(6 * 3600);
-const FAILURE_VALIDITY: Duration = Duration::from_secs(60);
-/// Time limit of one list, all pages together.
-const LIST_TIMEOUT: Duration = Duration::from_secs(45);
-/// Bytes of all lists: twice the largest list that an upstream may send.
+/// How long a tag list is cached. Hours are acceptable, because catalogues of hardened images gain a version only every
+/// few weeks.
+const HARDENED_TAGS_TTL: Duration = Duration::from_hours(6);
+/// Memory for all cached tag lists, in bytes: twice the largest list that an upstream may send.
 const LISTS_MEMORY: u64 = 32 * 1024 * 1024;
-/// Lists that one group fetches at once. Pulls use the same connections and rate limits.
+/// Maximum number of tag lists that one group fetches at once. It is low because pulls share the connections and the
+/// upstream's rate limit.
 const RUNNING_PER_GROUP: usize = 4;
-/// Lists of one group that are fetched or wait for their turn. A later report starts the others.
+/// The maximum number of running or queued tag list fetches per group. Further lists are fetched when the report is
+/// next requested.
 const STARTED_PER_GROUP: usize = 512;
-/// How many groups can use these limits fully at the same time.
+/// How many groups can use their full share of tag list fetches at the same time. The overall limits are the per-group
+/// limits multiplied by this.
 const GROUPS_AT_ONCE: usize = 4;
 
 static UNLISTED: LogLimit = LogLimit::new();
@@ -44,7 +45,7 @@ type TagListKey = (UpstreamId, Epoch, CredentialId, RepositoryName);
 
 #[derive(Debug, Clone)]
 pub(super) enum TagList {
-    /// Sorted. Empty if the upstream does not have the repository.
+    /// The repository's tags, sorted. Empty if the upstream does not have the repository.
     Listed(Arc<[Tag]>),
     Failed,
 }
@@ -53,7 +54,8 @@ pub(super) enum TagList {
 pub struct TagLists {
     client: Arc<UpstreamClient>,
     cached: Remembered<TagListKey, TagList>,
-    /// The upstreams of which a list has just failed. Their other lists are not requested.
+    /// The upstreams that recently failed to deliver a tag list. No further lists are requested from them until the
+    /// entry expires.
     failing: Remembered<UpstreamId, ()>,
     flights: SingleFlight<TagListKey, ()>,
     started: ConcurrencyLimits<GroupId>,
@@ -67,7 +69,8 @@ fn key(Candidate { view, repository, .. }: &Candidate) -> TagListKey {
 fn weight(_: &TagListKey, list: &TagList) -> u32 {
     const OVERHEAD: usize = 400;
     let tags = match list {
-        // A tag is a reference-counted string: its text, two counters and the pointer to it.
+        // Each tag takes the length of its text, plus 32 bytes for the two reference counts and the pointer of its
+        // `Arc`.
         TagList::Listed(tags) => tags.iter().map(|tag| tag.as_str().len() + 32).sum(),
         TagList::Failed => 0,
     };
@@ -86,12 +89,13 @@ impl TagLists {
         }
     }
 
-    /// `None` if the list has not been fetched yet.
+    /// Returns the cached tag list of the candidate's repository. `None` if it has not been fetched yet.
     pub(super) fn get(&self, candidate: &Candidate) -> Option<TagList> {
         self.cached.get(&key(candidate))
     }
 
-    /// Fetches the lists that the candidates need. Returns at `until` at the latest; the fetches then continue.
+    /// Fetches the tag lists of the candidates' repositories that are not cached yet. Waits no longer than `until`.
+    /// Unfinished fetches continue in the background.
     pub(super) async fn load(&self, candidates: Vec<&Candidate>, until: Instant) {
         let mut missing = HashMap::new();
         for candidate in candidates {
@@ -119,28 +123,32 @@ impl TagLists {
         let work = move |requesters: Requesters| async move {
             let Some(_started) = started.try_take(&group) else { return };
             let _running = running.take(&group).await;
-            // The rest of a low rate budget is for pulls.
+            // Skip an upstream that has just failed, or whose rate limit is nearly used up: the remaining requests are
+            // reserved for pulls.
             if failing.get(&view.upstream.id).is_some() || client.is_rate_budget_low(&view) {
-                return cached.insert(list_key, TagList::Failed, FAILURE_VALIDITY);
+                return cached.insert(list_key, TagList::Failed, limits::REFETCH_PAUSE);
             }
-            match list_requests::tags(&client, &view, &repository, &Deadline::of(&requesters, LIST_TIMEOUT)).await {
+            match list_requests::tags(&client, &view, &repository, &Deadline::of(&requesters, limits::LIST_TIMEOUT))
+                .await
+            {
                 Ok(UpstreamAnswer::Here(mut tags)) => {
                     tags.sort_unstable();
-                    cached.insert(list_key, TagList::Listed(tags.into()), LIST_VALIDITY);
+                    cached.insert(list_key, TagList::Listed(tags.into()), HARDENED_TAGS_TTL);
                 }
                 Ok(UpstreamAnswer::NotHere(_)) => {
-                    cached.insert(list_key, TagList::Listed(Arc::default()), LIST_VALIDITY)
+                    cached.insert(list_key, TagList::Listed(Arc::default()), HARDENED_TAGS_TTL)
                 }
                 Err(error) => {
                     if UNLISTED.allows() {
                         warn!(upstream = %view.label, %repository, %error, "a hardened upstream did not list its tags: the adoption report lacks counterparts");
                     }
-                    failing.insert(view.upstream.id, (), FAILURE_VALIDITY);
-                    cached.insert(list_key, TagList::Failed, FAILURE_VALIDITY);
+                    failing.insert(view.upstream.id, (), limits::REFETCH_PAUSE);
+                    cached.insert(list_key, TagList::Failed, limits::REFETCH_PAUSE);
                 }
             }
         };
-        // An abandoned fetch leaves its images unchecked.
+        // The error is ignored. If the fetch task is aborted, no tag list is cached, and the report shows the affected
+        // images as not checked.
         let _ = self.flights.run_for(Requester::background(group), key(candidate), work).await;
     }
 }

@@ -1,4 +1,4 @@
-//! The weeks of a report, the pulls in each of them, and the team of an account.
+//! Splits the time span of a report into weeks, and holds the pulls of each week.
 
 use roadstead_api::PrincipalPulls;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
@@ -9,7 +9,7 @@ use roadstead_proto::time::Timestamp;
 
 pub const WEEK_DAYS: u32 = 7;
 
-/// An image as a group pulled it.
+/// An image that a group has pulled, with the upstream that it came from.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PulledImage {
     pub group: GroupId,
@@ -32,13 +32,13 @@ pub struct AccountPulls {
 #[derive(Debug)]
 pub struct WeekOfPulls {
     pub from: Day,
-    /// Inclusive.
+    /// The last day of the week (inclusive).
     pub to: Day,
-    /// Served or refused, depending on the series that was read.
+    /// The served pulls or the refused requests, depending on which statistics were queried.
     pub pulls: Vec<AccountPulls>,
     /// The tags that an account has looked up without a pull, usually because its clients already had the image.
     pub lookups: Vec<AccountPulls>,
-    /// False if the query was cut, or if pulls were recorded without their image.
+    /// False if the query hit a limit, or if some pulls were recorded without the name of their image.
     pub is_complete: bool,
 }
 
@@ -50,7 +50,7 @@ pub fn weeks(today: Day, days: u32) -> Vec<(Day, Day)> {
 }
 
 impl WeekOfPulls {
-    /// Takes the sums by group, registry, upstream, image and account.
+    /// Builds the week from statistics rows that are grouped by group, registry, upstream, image and account.
     pub fn new(from: Day, to: Day, page: StatisticsPage) -> Self {
         let StatisticsPage { mut rows, has_next, is_cut } = page;
         rows.retain(|row| requests(row.counts()) > 0 || row.counts().tag_lookups > 0);
@@ -74,12 +74,12 @@ impl WeekOfPulls {
     }
 }
 
-/// Pulls and refused requests.
+/// The number of served pulls plus the number of refused ones.
 pub(super) fn requests(counts: Counts) -> u64 {
     counts.pulls.saturating_add(counts.refused_pulls)
 }
 
-pub(super) fn principal_pulls(account: &str, counts: Counts) -> PrincipalPulls {
+pub(crate) fn principal_pulls(account: &str, counts: Counts) -> PrincipalPulls {
     PrincipalPulls {
         principal: account.to_owned(),
         team: team(account).to_owned(),

@@ -1,11 +1,12 @@
-//! Limits the processor time of a report. A group chooses its images, rules and lists of tags, and their costs multiply.
+//! Limits the processor time of a report. The cost is the product of the numbers of images, rules and tags, and a group
+//! can make each of them large.
 
 use std::time::{Duration, Instant};
 
-/// Reports on real fleets take a fraction of a second.
+/// The processor time that one report may use. Reports on real fleets take a fraction of a second.
 const WORK_MAX: Duration = Duration::from_secs(5);
 
-/// The time that is left for the steps of a report.
+/// The processing time that a report has left.
 pub struct WorkLimit(Duration);
 
 impl Default for WorkLimit {
@@ -15,7 +16,8 @@ impl Default for WorkLimit {
 }
 
 impl WorkLimit {
-    /// Runs a step, unless the time is used up. Yields after each millisecond, because pulls run on the same thread.
+    /// Runs `step` and subtracts its duration from the remaining time. Returns `None` if no time is left. Yields to the
+    /// runtime after each millisecond of work, because pulls are served on the same thread.
     pub async fn run<T>(&mut self, step: impl FnOnce() -> T) -> Option<T> {
         let before = self.0;
         if before.is_zero() {

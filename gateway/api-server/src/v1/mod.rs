@@ -1,7 +1,8 @@
-//! The handlers of `/api/v1`, Roadstead's own API for everything that `/api/v4` does not cover. Authentication, errors, parameters
-//! and pages are the same.
+//! The handlers of `/api/v1`, Roadstead's own API for everything that the GitLab-compatible `/api/v4` does not cover.
+//! Both APIs share authentication, errors, parameters and pagination.
 //!
-//! These handlers read and change settings. Pulls apply them elsewhere: `roadstead_access::authorization` decides which images a client may pull.
+//! These handlers read and change settings. Pulls apply them elsewhere: `roadstead_access::authorization` decides which
+//! images a client may pull.
 
 mod access;
 mod diagnosis;
@@ -21,27 +22,24 @@ use crate::router::Route;
 pub(super) fn routes() -> Vec<Route> {
     [
         access::routes(),
-        diagnosis::activity::routes(),
         reports::adoption::routes(),
         reports::audit::routes(),
         reports::usage::routes(),
         diagnosis::cluster::routes(),
         diagnosis::explain::routes(),
-        reports::image_details::routes(),
+        reports::image_details_and_purge::routes(),
         reports::images::routes(),
         maintenance::scrub_and_gc::routes(),
-        diagnosis::recent_pulls::routes(),
+        diagnosis::last_pull_and_deletion::routes(),
         settings::registries::routes(),
         settings::rules::routes(),
         reports::storage::routes(),
         reports::traffic::routes(),
         settings::upstreams::routes(),
         maintenance::warm_up::routes(),
-        diagnosis::why::routes(),
+        diagnosis::why_cause_and_visibility::routes(),
     ]
-    .into_iter()
-    .flatten()
-    .collect()
+    .concat()
 }
 
 /// The group whose objects are listed: the requested one, else the caller's own. `None` means all groups, for admins.
@@ -50,13 +48,12 @@ fn listed_group(
     configuration: &Configuration,
     requested: Option<&GroupName>,
 ) -> Result<Option<GroupId>, ApiError> {
-    match requested {
-        Some(name) => {
-            let group = find_group(configuration, name)?;
-            call.authorise(group.id)?;
-            Ok(Some(group.id))
-        }
-        None if call.caller.role == Role::Admin => Ok(None),
-        None => Ok(Some(call.caller.group)),
-    }
+    let group = match requested {
+        Some(name) => find_group(configuration, name)?.id,
+        None if call.caller.role == Role::Admin => return Ok(None),
+        None => call.caller.group,
+    };
+    // The caller's own group is checked too, because some reports, such as the audit log, require the maintainer role.
+    call.authorise(group)?;
+    Ok(Some(group))
 }

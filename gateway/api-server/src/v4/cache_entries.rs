@@ -1,9 +1,8 @@
-//! Cache entries: C1 and C2 of the contract.
+//! The GitLab-compatible handlers that list and delete cache entries.
 
 use roadstead_api::entry_id::entry_of_id;
 use roadstead_api::{CacheEntry, CacheEntryQuery, v4};
 use roadstead_proto::limits;
-use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::EntryQuery;
 
 use crate::call::SettingsCall;
@@ -11,15 +10,16 @@ use crate::error::ApiError;
 use crate::pagination::ListExtent;
 use crate::reply::Reply;
 use crate::router::Route;
+use crate::services::newest_available;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![Route::with(v4::LIST_CACHE_ENTRIES, list), Route::new(v4::DELETE_CACHE_ENTRY, delete)]
 }
 
 async fn list(call: SettingsCall, CacheEntryQuery { search, reserved }: CacheEntryQuery) -> Result<Reply, ApiError> {
-    let upstream = call.upstream(&call.configuration().await?, call.id())?;
+    let upstream = call.upstream_in_path().await?;
     let page = call.page;
-    let per_page = usize::try_from(page.per_page).unwrap_or(limits::ENTRIES_PER_PAGE_MAX);
+    let per_page = usize::try_from(page.per_page).unwrap_or(limits::PER_PAGE_MAX);
     let query = EntryQuery {
         upstream: upstream.id,
         repository: None,
@@ -28,18 +28,14 @@ async fn list(call: SettingsCall, CacheEntryQuery { search, reserved }: CacheEnt
         page: page.page,
         per_page,
     };
-    let found = call.common.entries(&query).await?;
+    let found = newest_available(|read| call.common.meta.entries(&query, read)).await?;
     let extent = ListExtent { has_next: found.has_next, total: found.total };
     let entries: Vec<_> = found.entries.iter().map(|entry| CacheEntry::new(upstream.group, entry)).collect();
-    call.paged(page, &entries, extent)
+    call.paged(&entries, extent)
 }
 
 async fn delete(call: SettingsCall) -> Result<Reply, ApiError> {
     let entry = entry_of_id(call.id.as_str().unwrap_or_default()).ok_or(ApiError::NotFound)?;
     call.upstream(&call.configuration().await?, entry.upstream.0)?;
-    if call.common.entry(&entry).await?.is_none() {
-        return Err(ApiError::NotFound);
-    }
-    call.change(Command::PurgeEntry(entry)).await?;
-    Ok(Reply::empty())
+    if call.purge_entry(entry).await? { Ok(Reply::empty()) } else { Err(ApiError::NotFound) }
 }

@@ -1,4 +1,4 @@
-//! The cleanup policy of a group: P of the contract.
+//! The cleanup policy of a group, in GitLab's API.
 
 use roadstead_api::{CleanupPolicy, CleanupPolicySpec, v4};
 use roadstead_proto::configuration::Configuration;

@@ -1,12 +1,12 @@
-//! Tests the connection to an upstream: U2 and U9 of the contract.
+//! The GitLab-compatible handlers that test the connection to a new or a stored upstream.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
 use roadstead_api::{ConnectionDetails, ConnectionTest, ConnectionTestFields, LAYERS_BLOCKED, check_auth, v4};
-use roadstead_base::metadata::snapshot::{UpstreamCredentials, UpstreamView};
 use roadstead_base::oci::manifest;
+use roadstead_metadata::snapshot::{UpstreamCredentials, UpstreamView};
 use roadstead_proto::configuration::label::Label;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::token::Role;
@@ -15,7 +15,7 @@ use roadstead_proto::epoch::Epoch;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::metadata::query::EntryQuery;
-use roadstead_proto::time::Timestamp;
+use roadstead_proto::time::{Timestamp, millis};
 use roadstead_upstream::authentication::refused_password_backoff::UNSAVED_UPSTREAM;
 use roadstead_upstream::error::{UpstreamFault, is_unresolvable_or_forbidden};
 use roadstead_upstream::requests::connection_test::{self, FailedHost, TestFailure};
@@ -23,26 +23,30 @@ use roadstead_upstream::transport::private_addresses::{NetworkReach, on_behalf_o
 use tracing::info;
 use url::Host;
 
-use super::upstream_credentials::{CredentialChange, has_moved};
+use super::keep_or_drop_credentials::{CredentialChange, has_moved};
 use super::upstreams::{credentials, permitted};
 use crate::audited_changes::tried;
 use crate::call::SettingsCall;
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
+use crate::services::newest_available;
 
-/// How long a test waits to start. Together with the test itself it ends within 30 s, after which clients give up.
+/// How long a connection test waits for a free slot. The wait and the test together end within 30 s, after which
+/// clients give up.
 const CONNECTION_TEST_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) fn routes() -> Vec<Route> {
     vec![Route::with(v4::TEST_NEW_UPSTREAM, test_new), Route::with(v4::TEST_UPSTREAM, test_stored)]
 }
 
-/// The same text for an unknown host and for one at a closed address, also in redirects and token realms.
+/// The result for an unknown host and for a host whose address the network policy forbids, also in redirects and token
+/// realms. Both get one text, so that callers cannot discover internal host names.
 const NOWHERE: &str = "Connection failed: the host is unknown, or at an address that is closed to upstreams; the gateway's operator \
                        can open its network: --allow-upstream-network";
 
-/// The same text for every failure that is not an answer of a web server, see [`is_answer`].
+/// The result for every failure that is not an HTTP response, if the caller must not learn which ports are open. See
+/// [`is_answer`].
 const NO_REGISTRY: &str = "Connection timeout: no registry answers there; the gateway's log has the cause";
 
 /// How many of the newest cached manifests are read to find a layer. Some are indexes and signatures.
@@ -78,7 +82,8 @@ fn described(fault: &UpstreamFault) -> String {
         UpstreamFault::RateLimited { .. } => written(StatusCode::TOO_MANY_REQUESTS),
         UpstreamFault::Timeout(_) => "Connection timeout".to_owned(),
         UpstreamFault::Connection(why) => format!("Connection failed: {why}"),
-        // The address is public, or the caller is an admin.
+        // The detail is shown only if the address is public or the caller is an admin. Otherwise `connect` replaces the
+        // text.
         other => other.detail(),
     }
 }
@@ -114,7 +119,7 @@ async fn test_new(call: SettingsCall, fields: ConnectionTestFields) -> Result<Re
 }
 
 async fn test_stored(call: SettingsCall, fields: ConnectionTestFields) -> Result<Reply, ApiError> {
-    let upstream = call.upstream(&call.configuration().await?, call.id())?;
+    let upstream = call.upstream_in_path().await?;
     let stored = &upstream.settings;
     let keyring = &call.services.keyring;
     let other = fields.connection.parsed_url()?.filter(|url| !stored.url.is_same_address(url));
@@ -148,9 +153,9 @@ async fn test_stored(call: SettingsCall, fields: ConnectionTestFields) -> Result
     .await
 }
 
-/// Refuses a closed IP address. A host name is not resolved here: if a name at a closed address gave 400 and an unknown
-/// name did not, a reader could map the names of a network that it cannot reach. A test of a name at a closed address
-/// fails like that of an unknown name, see [`described`].
+/// Refuses an IP address that the network policy forbids. A host name is not resolved here: if a name with a forbidden
+/// address gave 400 and an unknown name did not, a reader could map the names of a network that it cannot reach. The
+/// test of such a name later fails like that of an unknown name, see [`described`].
 async fn permitted_address(call: &SettingsCall, url: &UpstreamUrl) -> Result<(), ApiError> {
     match url.api("").host() {
         Some(Host::Domain(_)) | None => Ok(()),
@@ -169,7 +174,7 @@ struct Target {
 /// Runs in its own task, so that the test is recorded and counts as running even if the client disconnects.
 async fn run(call: SettingsCall, target: Target) -> Result<Reply, ApiError> {
     let result = tokio::spawn(async move { test(&call, target).await }).await;
-    Reply::json(&result.map_err(|error| ApiError::Internal(error.to_string()))?)
+    Reply::json(&result.map_err(ApiError::internal)?)
 }
 
 async fn test(call: &SettingsCall, target: Target) -> ConnectionTest {
@@ -182,7 +187,8 @@ async fn test(call: &SettingsCall, target: Target) -> ConnectionTest {
         created_at: Timestamp(0),
         updated_at: Timestamp(0),
     };
-    // It has the source of all upstreams with these credentials, so a sign-in that works ends their pause.
+    // The test shares its sign-in state with all upstreams that have this address and these credentials. If their
+    // requests are paused after a refused sign-in, a successful test therefore resumes them.
     let sign_in = UpstreamCredentials::of(upstream.settings.credentials.as_ref(), &call.services.keyring);
     let label = Arc::new(Label { name: upstream.settings.url.origin().as_str().to_owned(), ..Label::default() });
     let mut view = UpstreamView::new(upstream, label, sign_in);
@@ -196,12 +202,15 @@ async fn test(call: &SettingsCall, target: Target) -> ConnectionTest {
     }
     let key = (call.caller.group, call.caller.role == Role::Reader);
     let turn = call.services.connection_tests.take(&key);
-    let (result, is_for_admins) = match tokio::time::timeout(CONNECTION_TEST_WAIT, turn).await {
+    let (result, audience) = match tokio::time::timeout(CONNECTION_TEST_WAIT, turn).await {
         Ok(_turn) => connect(call, &view, with_details).await,
-        Err(_) => (failed("not tested: too many connection tests are running; try again in a moment"), false),
+        Err(_) => (failed("not tested: too many connection tests are running; try again in a moment"), Audience::Group),
     };
-    // The maintainers of the group read the audit log.
-    let recorded = if is_for_admins { failed(NO_REGISTRY).result } else { result.result.clone() };
+    // A cause that only admins may see is not recorded, because the group's maintainers can read the audit log.
+    let recorded = match audience {
+        Audience::Admins => failed(NO_REGISTRY).result,
+        Audience::Group => result.result.clone(),
+    };
     let outcome = recorded.unwrap_or_else(|| "ok".to_owned());
     let stored = stored.map(|id| (id, &*saved.as_deref().unwrap_or(&view).upstream.settings.name));
     call.record(tried(group, stored, &view.upstream.settings.url.origin()), outcome).await;
@@ -214,7 +223,7 @@ async fn known_layer(call: &SettingsCall, upstream: UpstreamId) -> Option<(Repos
     let search = Some("/manifests/sha256:".to_owned());
     let query =
         EntryQuery { upstream, repository: None, search, reserved: false, page: 1, per_page: MANIFESTS_FOR_A_LAYER };
-    for cached in call.common.entries(&query).await.ok()?.entries {
+    for cached in newest_available(|read| call.common.meta.entries(&query, read)).await.ok()?.entries {
         let repository = cached.entry.repository;
         let Some(stored) = call.services.resolver.stored_manifest(&view, &repository, &cached.digest).await else {
             continue;
@@ -226,8 +235,13 @@ async fn known_layer(call: &SettingsCall, upstream: UpstreamId) -> Option<(Repos
     None
 }
 
-/// Also returns whether the result shows more than other callers would see.
-async fn connect(call: &SettingsCall, view: &UpstreamView, with_details: bool) -> (ConnectionTest, bool) {
+/// Who may read the result of a connection test.
+enum Audience {
+    Group,
+    Admins,
+}
+
+async fn connect(call: &SettingsCall, view: &UpstreamView, with_details: bool) -> (ConnectionTest, Audience) {
     let client = &call.services.client;
     let hides_ports = call.caller.role != Role::Admin
         && on_behalf_of(Some(call.caller.group), client.reveals_network(&view.upstream.settings.url)).await;
@@ -235,7 +249,8 @@ async fn connect(call: &SettingsCall, view: &UpstreamView, with_details: bool) -
     let deadline = connection_test::deadline(client, call.caller.group);
     let reach =
         if hides_ports || call.caller.role == Role::Admin { NetworkReach::Opened } else { NetworkReach::public() };
-    // Enforced during the test, because a name that was public a moment ago may now resolve to an internal address.
+    // The allowed networks are enforced during the test, because a name that was public a moment ago may now resolve to
+    // an internal address.
     let mut tested = reach.clone().limit(connection_test::run(client, view, layer.as_ref(), &deadline)).await;
     if hides_ports && let Ok(Some(host)) | Err(TestFailure { at: FailedHost::Layers(host), .. }) = &mut tested {
         *host = "an internal host".to_owned();
@@ -245,23 +260,26 @@ async fn connect(call: &SettingsCall, view: &UpstreamView, with_details: bool) -
         let probe = reach.limit(connection_test::probe(client, view, &deadline)).await;
         result.details = probe.map(|probe| ConnectionDetails {
             address: probe.address.filter(|_| !hides_ports).map(|address| address.to_string()),
-            response_ms: u64::try_from(probe.response_time.as_millis()).unwrap_or(u64::MAX),
+            response_ms: millis(probe.response_time),
             certificate_expires_at: probe.certificate_expires_at.map(Into::into),
             layer_host: tested.as_ref().ok().cloned().flatten(),
         });
     }
-    let Err(TestFailure { fault, .. }) = &tested else { return (result, false) };
-    // The operator needs the exact cause, which the caller must not learn.
+    let Err(TestFailure { fault, .. }) = &tested else { return (result, Audience::Group) };
+    // The exact cause is logged for the operator, because the response may hide it from the caller.
     info!(request = ?call.request, at = view.source.base.as_str(), fault = fault.detail(), "a connection test failed");
-    if !hides_ports || is_answer(fault) {
-        return (result, call.caller.role == Role::Admin && !is_answer(fault));
+    if is_answer(fault) {
+        return (result, Audience::Group);
+    }
+    if !hides_ports {
+        return (result, if call.caller.role == Role::Admin { Audience::Admins } else { Audience::Group });
     }
     if matches!(fault, UpstreamFault::ForeignRealm(_)) {
         // A registry has answered. This text names the setting, but not the host.
-        return (failed(&fault.to_string()), false);
+        return (failed(&fault.to_string()), Audience::Group);
     }
     tokio::time::sleep(deadline.remaining()).await;
-    (failed(NO_REGISTRY), false)
+    (failed(NO_REGISTRY), Audience::Group)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Which virtual registries use which upstreams: A1 to A3 of the contract, and VU5 for upstreams of other groups.
+//! The handlers for links, which say which virtual registries use which upstreams, and in which order. They are
+//! GitLab-compatible, except for the `/api/v1` handler that links an upstream of another group.
 
 use roadstead_api::{self as api, LinkFields, LinkPosition, SharedLinkFields, v1, v4};
 use roadstead_proto::configuration::Configuration;
@@ -6,8 +7,7 @@ use roadstead_proto::configuration::registry::{Link, LinkId};
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
 
-use super::registries::unexpected;
-use crate::call::Call;
+use crate::call::{Call, ChangeOptions};
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
@@ -21,7 +21,8 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// The link with the number in the path, if the caller is authorised for its registry.
+/// Returns the link (between a registry and an upstream) whose ID is in the request path. Fails unless the caller is
+/// authorised for that registry.
 fn link(call: &Call, configuration: &Configuration) -> Result<Link, ApiError> {
     let id = LinkId(call.id());
     let link = configuration.links.iter().find(|link| link.id == id).ok_or(ApiError::NotFound)?;
@@ -30,28 +31,33 @@ fn link(call: &Call, configuration: &Configuration) -> Result<Link, ApiError> {
 }
 
 async fn create(call: Call, fields: LinkFields) -> Result<Reply, ApiError> {
-    link_upstream(&call, &fields, false, false).await
+    link_upstream(&call, &fields, LinkScope::SameGroup).await
 }
 
-/// Only an admin is authorised for both groups.
+/// Links an upstream that may belong to another group than the registry. Only an admin is authorised for both groups.
 async fn share(call: Call, fields: SharedLinkFields) -> Result<Reply, ApiError> {
     let open_shared_upstreams = fields.open_shared_upstreams.unwrap_or_default();
-    link_upstream(&call, &fields.common, true, open_shared_upstreams).await
+    link_upstream(&call, &fields.common, LinkScope::AnyGroup { open_shared_upstreams }).await
 }
 
-async fn link_upstream(
-    call: &Call,
-    fields: &LinkFields,
-    across_groups: bool,
-    open_shared_upstreams: bool,
-) -> Result<Reply, ApiError> {
+/// Which upstreams a request may link to a registry.
+enum LinkScope {
+    SameGroup,
+    AnyGroup { open_shared_upstreams: bool },
+}
+
+async fn link_upstream(call: &Call, fields: &LinkFields, scope: LinkScope) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let registry = call.registry(&configuration, fields.registry_id)?;
     let upstream = call.upstream(&configuration, fields.upstream_id)?;
     let at_most = call.common.limits.upstreams_per_registry;
+    let (across_groups, options) = match scope {
+        LinkScope::SameGroup => (false, ChangeOptions::default()),
+        LinkScope::AnyGroup { open_shared_upstreams } => (true, ChangeOptions { rules: None, open_shared_upstreams }),
+    };
     let command = Command::Link { registry: registry.id, upstream: upstream.id, at_most, across_groups };
-    let (outcome, _) = call.change_openly(command, open_shared_upstreams).await?;
-    let Outcome::Linked { link, position } = outcome else { return Err(unexpected(&outcome)) };
+    let (outcome, _) = call.change_with(command, options).await?;
+    let Outcome::Linked { link, position } = outcome else { return Err(ApiError::unexpected(&outcome)) };
     Reply::json(&api::Link::from(Link { id: link, registry: registry.id, upstream: upstream.id, position }))
 }
 
@@ -60,7 +66,7 @@ async fn shift(call: Call, LinkPosition { position }: LinkPosition) -> Result<Re
     // A position past the end means the last one. A position below 1 becomes 0, which is refused.
     let position = u32::try_from(position.max(0)).unwrap_or(u32::MAX);
     let (outcome, _) = call.change(Command::MoveLink { id: link.id, position }).await?;
-    let Outcome::Linked { position, .. } = outcome else { return Err(unexpected(&outcome)) };
+    let Outcome::Linked { position, .. } = outcome else { return Err(ApiError::unexpected(&outcome)) };
     Reply::json(&api::Link::from(Link { position, ..link }))
 }
 

@@ -1,11 +1,11 @@
-//! The handlers of `/api/v4`, which is compatible with GitLab's container virtual registry. Comments call that API the contract.
+//! The handlers of `/api/v4`, which is compatible with the API of GitLab's container virtual registry.
 
 mod cache_entries;
 mod cleanup_policies;
 mod connection_test;
+mod keep_or_drop_credentials;
 mod links;
 pub(crate) mod registries;
-mod upstream_credentials;
 pub(crate) mod upstreams;
 
 use crate::router::Route;
@@ -19,7 +19,5 @@ pub(super) fn routes() -> Vec<Route> {
         cache_entries::routes(),
         cleanup_policies::routes(),
     ]
-    .into_iter()
-    .flatten()
-    .collect()
+    .concat()
 }

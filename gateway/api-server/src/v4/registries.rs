@@ -1,4 +1,4 @@
-//! Virtual registries: R1 to R6 of the contract.
+//! The GitLab-compatible handlers that list, create, show, update, delete and purge virtual registries.
 
 use roadstead_api::spec::{description, name};
 use roadstead_api::{Registry, RegistryFields, RegistryUpstream, RegistryWithUpstreams, v4};
@@ -33,7 +33,7 @@ async fn create(call: Call, fields: RegistryFields) -> Result<Reply, ApiError> {
     let group = call.group_name()?;
     match find_group(&call.configuration().await?, &group) {
         Ok(existing) => call.authorise(existing.id)?,
-        // An admin's call creates the group. For other callers it does not exist.
+        // If the group does not exist, an admin's call creates it. Other callers get 404.
         Err(_) if call.caller.role == Role::Admin => {}
         Err(error) => return Err(error),
     }
@@ -45,7 +45,7 @@ async fn create(call: Call, fields: RegistryFields) -> Result<Reply, ApiError> {
         at_most: call.common.limits.registries_per_group,
     });
     let (outcome, configuration) = call.change(command).await?;
-    let Outcome::RegistryCreated { registry, .. } = outcome else { return Err(unexpected(&outcome)) };
+    let Outcome::RegistryCreated { registry, .. } = outcome else { return Err(ApiError::unexpected(&outcome)) };
     Reply::json(&Registry::from(&call.registry(&configuration, registry.0)?))
 }
 
@@ -57,7 +57,7 @@ async fn show(call: Call) -> Result<Reply, ApiError> {
 }
 
 async fn update(call: Call, fields: RegistryFields) -> Result<Reply, ApiError> {
-    let registry = call.registry(&call.configuration().await?, call.id())?;
+    let registry = call.registry_in_path().await?;
     let command = Command::UpdateRegistry(UpdateRegistry {
         name: fields.name.as_deref().map(name).transpose()?,
         description: fields.description.as_deref().map(description).transpose()?,
@@ -68,18 +68,13 @@ async fn update(call: Call, fields: RegistryFields) -> Result<Reply, ApiError> {
 }
 
 async fn delete(call: Call) -> Result<Reply, ApiError> {
-    let registry = call.registry(&call.configuration().await?, call.id())?;
+    let registry = call.registry_in_path().await?;
     call.change(Command::DeleteRegistry(registry.id)).await?;
     Ok(Reply::empty())
 }
 
 async fn purge(call: Call) -> Result<Reply, ApiError> {
-    let registry = call.registry(&call.configuration().await?, call.id())?;
+    let registry = call.registry_in_path().await?;
     call.change(Command::PurgeRegistry(registry.id)).await?;
     Ok(Reply::empty())
-}
-
-/// The error for an outcome that does not belong to the applied command.
-pub(crate) fn unexpected(outcome: &Outcome) -> ApiError {
-    ApiError::Internal(format!("unexpected outcome {outcome:?}"))
 }

@@ -1,11 +1,11 @@
-//! Upstreams: U1 and U3 to U8 of the contract.
+//! The GitLab-compatible handlers that list, create, show, update, delete and purge upstreams.
 
 use roadstead_api::{
     self as api, ConnectionFields, UpstreamFields, UpstreamOfRegistry, UpstreamPosition, UpstreamQuery, UpstreamSpec,
-    UpstreamWithRegistries, secret_parts, v4,
+    UpstreamWithRegistries, embedded_secrets, v4,
 };
-use roadstead_base::metadata::snapshot::Snapshot;
 use roadstead_base::secrets::encryption::Keyring;
+use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::{Role, TokenHash};
@@ -16,16 +16,15 @@ use roadstead_upstream::transport::private_addresses::on_behalf_of;
 use tracing::{info, warn};
 use url::Host;
 
-use super::registries::unexpected;
-use super::upstream_credentials::{CredentialChange, CredentialParams, has_moved};
+use super::keep_or_drop_credentials::{CredentialChange, CredentialParams, has_moved};
 use crate::audited_changes::rule_changes;
-use crate::call::{Call, SettingsCall};
+use crate::call::{Call, ChangeOptions, SettingsCall};
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
 
-/// How often a change of an upstream is tried if other clients change it too. Each conflict means that another change
-/// succeeded, so as many clients would have to change the same upstream at once.
+/// Maximum number of attempts for a change that conflicts with concurrent changes. Each conflict means that another
+/// change succeeded, so the limit is reached only if this many changes of one object overlap.
 pub(crate) const CHANGE_TRIES_MAX: usize = 1000;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -54,9 +53,8 @@ async fn list(call: SettingsCall, query: UpstreamQuery) -> Result<Reply, ApiErro
 async fn list_of_registry(call: SettingsCall) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let registry = call.registry(&configuration, call.id())?;
-    let links = configuration.links.iter().filter(|link| link.registry == registry.id);
-    let upstreams = links.filter_map(|link| {
-        let upstream = configuration.upstreams.iter().find(|upstream| upstream.id == link.upstream)?;
+    let upstreams = configuration.links_of(registry.id).filter_map(|link| {
+        let upstream = configuration.upstream(link.upstream)?;
         Some(UpstreamOfRegistry { common: call.shown_upstream(upstream), registry_upstream: link.into() })
     });
     Reply::json(&upstreams.collect::<Vec<_>>())
@@ -71,17 +69,17 @@ async fn create(call: SettingsCall, fields: UpstreamFields) -> Result<Reply, Api
     Reply::json(&UpstreamOfRegistry { common: (&upstream).into(), registry_upstream })
 }
 
-/// Creates an upstream in the registry that the path names, in one step.
+/// Creates an upstream and adds it to the registry in the request path, as one atomic change.
 pub(crate) async fn create_upstream(
     call: &SettingsCall,
     fields: UpstreamSpec,
 ) -> Result<(Upstream, Configuration), ApiError> {
-    let registry = call.registry(&call.configuration().await?, call.id())?;
+    let registry = call.registry_in_path().await?;
     let settings = new_settings(call, fields).await?;
     let at_most = call.common.limits.upstreams_per_registry;
     let command = Command::CreateUpstream { registry: registry.id, settings, at_most };
     let (outcome, configuration) = call.change(command).await?;
-    let Outcome::UpstreamCreated { upstream, .. } = outcome else { return Err(unexpected(&outcome)) };
+    let Outcome::UpstreamCreated { upstream, .. } = outcome else { return Err(ApiError::unexpected(&outcome)) };
     Ok((call.upstream(&configuration, upstream.0)?, configuration))
 }
 
@@ -96,33 +94,37 @@ pub(crate) async fn new_settings(call: &SettingsCall, spec: UpstreamSpec) -> Res
     Ok(settings)
 }
 
-/// Shorter secrets are not searched for: passwords contain them by chance, and the refusal would help to guess them.
+/// An upstream password is refused if it contains one of this server's own secrets, but only secrets of at least this
+/// length are checked. A password could contain a shorter secret by chance, and the refusal would help to guess it.
 const OWN_SECRET_MIN: usize = 16;
 
 /// Whether a password contains a token of this server, its secret key, or one of its `other` secrets.
 pub fn has_own_secret(password: &str, snapshot: &Snapshot, keyring: &Keyring, other: &[Secret]) -> bool {
     let is_own = |text: &str| snapshot.tokens.presented(&TokenHash::of(text)).is_some() || keyring.has_key(text);
     let mut other = other.iter().map(Secret::expose).filter(|own| own.len() >= OWN_SECRET_MIN);
-    secret_parts::any_part(password, is_own) || other.any(|own| secret_parts::has_secret(password, own))
+    embedded_secrets::any_part(password, is_own) || other.any(|own| embedded_secrets::has_secret(password, own))
 }
 
-/// The credentials of a request. Refuses a token or key of this server: a client that reads passwords from places that others name
-/// could send one by mistake, and the upstream would receive it.
+/// Reads the upstream credentials from an API request. A password that contains a token or key of this server is
+/// refused, because the upstream would receive it. A client could be tricked into sending one, if it reads the password
+/// from a file or variable that another person has named.
 pub(super) fn credentials(call: &SettingsCall, fields: &ConnectionFields) -> Result<CredentialParams, ApiError> {
-    // First, because the length bounds the search below.
+    // `CredentialParams::new` validates the lengths. It runs first, because the lengths bound the cost of searching the
+    // password for this server's own secrets.
     let params = CredentialParams::new(fields.clone())?;
     let snapshot = call.common.snapshots.current();
     let has_own = |password| has_own_secret(password, &snapshot, &call.services.keyring, &call.services.own_secrets);
     if fields.password.as_ref().is_some_and(|password| has_own(password.expose())) {
-        // The refusal confirms a guess.
+        // This is logged as a warning, because the refusal tells the caller that the value is a valid secret.
         warn!(request = ?call.request, name = call.caller.name().name, "a secret of Roadstead was given as the password of an upstream: replace it unless this caller may know it");
         return Err(ApiError::field("password", "is a token or key of Roadstead itself, and is not sent to upstreams"));
     }
     Ok(params)
 }
 
-/// Refuses an address that the network policy closes. Only admins learn that a host name resolves to one: others could explore which
-/// names the internal network has, because a name that does not resolve is accepted. No request is ever sent to such an address.
+/// Refuses an upstream URL whose IP address the network policy forbids. If a host name resolves to such an address,
+/// only admins get the refusal. Other callers could use it to discover internal host names, because names that do not
+/// resolve are accepted. No request is ever sent to a forbidden address in either case.
 pub(crate) async fn permitted(call: &SettingsCall, url: &UpstreamUrl) -> Result<(), ApiError> {
     let checked = on_behalf_of(Some(call.caller.group), call.services.client.check_address(url));
     let Err(error) = checked.await else { return Ok(()) };
@@ -148,7 +150,7 @@ async fn update(call: SettingsCall, fields: UpstreamFields) -> Result<Reply, Api
     Reply::json(&api::Upstream::from(&upstream))
 }
 
-/// Changes the upstream that the path names, in one step.
+/// Updates the upstream in the request path, as one atomic change.
 pub(crate) async fn update_upstream(
     call: &SettingsCall,
     fields: UpstreamSpec,
@@ -156,16 +158,17 @@ pub(crate) async fn update_upstream(
     let configuration = call.configuration().await?;
     let upstream = call.upstream(&configuration, call.id())?;
     let url = fields.common.connection.parsed_url()?;
-    // An unchanged address is not checked again. It may have been closed since it was set, and the other fields must
-    // remain changeable.
+    // The network policy is checked only if the address changes. The policy may forbid the existing address by now, and
+    // that must not block changes of other fields.
     if let Some(url) = url.as_ref().filter(|url| !upstream.settings.url.is_same_address(url)) {
         permitted(call, url).await?;
     }
-    let may_claim_names = call.caller.role == Role::Admin || !is_shared(&configuration, &upstream);
+    let may_claim_names = call.caller.role == Role::Admin || !configuration.is_shared(&upstream);
     let settings = |upstream: &Upstream| {
         let settings = changed(call, &fields, upstream)?;
-        // The admin has shared it for these names. With others, it could take over the images of other groups. Another address can
-        // change what the same patterns mean.
+        // `owns` and `host_only` decide which image names an upstream serves. If other groups use the upstream, only an
+        // admin may change them, or its owner could take over the image names of those groups. The effective policies
+        // are compared, and not the patterns, because a new address can change what a pattern matches.
         let owns_others = !settings.shared_policy().owns_the_same(&upstream.settings.shared_policy());
         if !may_claim_names && (owns_others || settings.host_only != upstream.settings.host_only) {
             let field = if owns_others { "owns" } else { "host_only" };
@@ -177,13 +180,6 @@ pub(crate) async fn update_upstream(
         Ok(settings)
     };
     amend(call, upstream, settings).await
-}
-
-/// Whether a registry of another group uses the upstream.
-fn is_shared(configuration: &Configuration, upstream: &Upstream) -> bool {
-    let is_foreign =
-        |id| configuration.registries.iter().any(|registry| registry.id == id && registry.group != upstream.group);
-    configuration.links.iter().any(|link| link.upstream == upstream.id && is_foreign(link.registry))
 }
 
 /// The settings of an upstream after a change.
@@ -199,7 +195,8 @@ fn changed(call: &SettingsCall, fields: &UpstreamSpec, upstream: &Upstream) -> R
         CredentialChange::Set(pair) => settings.credentials = Some(pair.seal(keyring)?),
     }
 
-    // Without its keys, an upstream of a cloud would go on with the identity of the machine.
+    // This change removes the stored keys. A cloud upstream would then silently sign in with the identity of the
+    // gateway's machine, so the caller must give the credentials again or clear them explicitly.
     if has_moved
         && upstream.settings.credentials.is_some()
         && settings.uses_machine()
@@ -218,7 +215,8 @@ fn changed(call: &SettingsCall, fields: &UpstreamSpec, upstream: &Upstream) -> R
     Ok(settings)
 }
 
-/// Changes an upstream by a function of its present state. Retries if another client changed it at the same time.
+/// Updates an upstream with the settings that the closure `settings` computes from its current state. Retries if
+/// another client changed the upstream at the same time.
 pub(crate) async fn amend(
     call: &Call,
     mut upstream: Upstream,
@@ -229,7 +227,7 @@ pub(crate) async fn amend(
         let settings = settings(&upstream)?;
         let rules = rule_changes(upstream.settings.rules.as_slice(), settings.rules.as_slice());
         let command = Command::UpdateUpstream { id: upstream.id, settings, if_updated_at: Some(upstream.updated_at) };
-        match call.change_rules(command, rules).await {
+        match call.change_with(command, ChangeOptions { rules, ..Default::default() }).await {
             Ok((_, configuration)) => return Ok((call.upstream(&configuration, upstream.id.0)?, configuration)),
             Err(ApiError::Changed) if tries < CHANGE_TRIES_MAX => {
                 tries += 1;
@@ -241,13 +239,13 @@ pub(crate) async fn amend(
 }
 
 async fn delete(call: SettingsCall) -> Result<Reply, ApiError> {
-    let upstream = call.upstream(&call.configuration().await?, call.id())?;
+    let upstream = call.upstream_in_path().await?;
     call.change(Command::DeleteUpstream(upstream.id)).await?;
     Ok(Reply::empty())
 }
 
 async fn purge(call: SettingsCall) -> Result<Reply, ApiError> {
-    let upstream = call.upstream(&call.configuration().await?, call.id())?;
+    let upstream = call.upstream_in_path().await?;
     call.change(Command::PurgeUpstream(upstream.id)).await?;
     Ok(Reply::empty())
 }

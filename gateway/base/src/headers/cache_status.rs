@@ -6,32 +6,34 @@ use std::time::Duration;
 pub enum CacheStatus {
     /// From the cache, without a request to the upstream.
     Hit,
-    /// The same, and the first bytes are from the disk tier.
+    /// Served from the cache, without a request to the upstream. The first bytes were read from the gateway's local
+    /// disk cache.
     Disk,
-    /// From the cache, past the upstream's own validity and without a request, because its rate budget is nearly used
-    /// up.
+    /// From the cache, without a request to the upstream. The copy is older than the configured validity, which is
+    /// extended because the upstream's rate limit is nearly reached.
     Stretched,
     /// From the cache, after the upstream confirmed it.
     Revalidated,
-    /// From the cache: the upstream was asked for the digest, and the cache has that manifest under another name.
+    /// Served from the cache. The upstream was asked for the tag's digest, and the cache already had that manifest
+    /// under another name.
     KnownDigest,
-    /// From the cache, past its validity.
+    /// Served from the cache, although the copy is no longer fresh.
     Stale {
-        /// Why it was not refreshed.
+        /// Why the cached copy could not be revalidated with the upstream.
         reason: &'static str,
-        /// Time since the end of its validity.
+        /// How long ago the cached copy stopped being fresh.
         by: Duration,
     },
-    /// From another region's bucket, by this request. No request was sent to the upstream.
+    /// This request copied the content from another region's bucket. No request was sent to the upstream.
     Copied,
-    /// From the upstream, by this request.
+    /// This request fetched the content from the upstream.
     Miss,
-    /// From the upstream, by a concurrent request for the same content.
+    /// A concurrent request fetched the same content from the upstream, and this request shared the result.
     Collapsed,
 }
 
 impl CacheStatus {
-    /// The value of nearly every response.
+    /// The header value for a plain cache hit. It is a constant because nearly every response has it.
     pub const HIT: &str = "roadstead; hit";
 
     pub fn render(self) -> String {
@@ -51,7 +53,7 @@ impl CacheStatus {
         }
     }
 
-    /// The status of a response that is combined from two: that of the more expensive part.
+    /// Combines the statuses of two lookups that one response needed. The status of the more expensive lookup wins.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
         let rank = |status: Self| match status {
@@ -62,7 +64,8 @@ impl CacheStatus {
             Self::Copied => 4,
             Self::Collapsed => 5,
             Self::Miss => 6,
-            // A stale part matters most to the reader of the header.
+            // `Stale` outranks all other statuses, because a client most needs to know that the response may be
+            // outdated.
             Self::Stale { .. } => 7,
         };
         if rank(other) > rank(self) { other } else { self }

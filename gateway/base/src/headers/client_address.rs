@@ -42,8 +42,9 @@ impl TrustedProxies {
         self.client_behind(peer, &head.headers)
     }
 
-    /// Each proxy appends the address of its own peer. So the list is read from the end, as long as the address that
-    /// added an entry is trusted. An entry that is not an address ends the search, and the last known address counts.
+    /// Finds the client's address in `X-Forwarded-For`. Each proxy appends the address of its own peer, so the list is
+    /// read backwards until an address is not a trusted proxy. If an entry is not a valid address, the last valid one
+    /// is returned.
     fn client_behind(&self, peer: IpAddr, headers: &HeaderMap) -> IpAddr {
         let lines = headers.get_all(FORWARDED_FOR).iter().rev();
         let mut entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b',')).map(address);
@@ -82,9 +83,9 @@ pub fn forwarded_host(head: &Parts) -> Option<&str> {
     first_value(head, &FORWARDED_HOST).filter(|host| !host.is_empty())
 }
 
-/// With several proxies, the first value is what the client used; the others are what the proxies used between them. A
-/// client can forge this value, as it can forge `Host`. That is harmless, because it only appears in responses to the
-/// same client.
+/// Returns the first value of an `X-Forwarded-*` header, if the request comes from a trusted proxy. With several
+/// proxies, the first value is the one that the client used. A client can forge it, as it can forge `Host`. That is
+/// harmless, because the value only appears in responses to the same client.
 fn first_value<'a>(head: &'a Parts, name: &HeaderName) -> Option<&'a str> {
     head.extensions.get::<FromTrustedProxy>()?;
     head.headers.get(name)?.to_str().ok()?.split(',').next().map(str::trim)

@@ -1,4 +1,4 @@
-//! The response headers that describe content: built once per content, not once per response.
+//! The response headers that describe a manifest or blob. They are built once and reused for every response.
 
 use std::sync::Arc;
 
@@ -48,7 +48,7 @@ impl ContentHeaders {
         Self(Arc::new(HeaderValues { etag, media_type, headers }))
     }
 
-    /// The headers of a complete body from the cache.
+    /// The headers for a response that serves the whole manifest or blob from the cache.
     pub fn headers(&self) -> &HeaderMap {
         &self.0.headers
     }

@@ -1,8 +1,8 @@
 //! Recognises requests that have already passed through this cluster, because one of its upstreams leads back to it.
 //!
 //! Every request to an upstream names the clusters that it has passed through in `CDN-Loop` (RFC 8586), the header by
-//! which caches in a row detect loops. `Via` would not do: some servers disable functions for requests with it, and
-//! another Roadstead would take them for requests through a proxy.
+//! which chained caches detect loops. `Via` is not used: some servers disable features for requests with it, and
+//! another Roadstead would treat such requests as coming through a proxy.
 
 use std::sync::Arc;
 
@@ -11,10 +11,10 @@ use tokio::task::futures::TaskLocalFuture;
 
 pub const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
 
-/// Most clusters that a request may pass through.
+/// The maximum number of Roadstead clusters that a request may pass through before it counts as a loop.
 const CLUSTERS_MAX: usize = 8;
 
-/// The prefix of a cluster's name. 16 hexadecimal digits follow.
+/// The prefix of a cluster's name in the `CDN-Loop` header. 16 hexadecimal digits follow it.
 pub const CLUSTER_NAME_PREFIX: &str = "roadstead-";
 
 tokio::task_local! {
@@ -25,11 +25,12 @@ tokio::task_local! {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct PassedClusters {
     pub names: HeaderValue,
-    /// Whether this cluster is one of them.
+    /// Whether the request has already passed through this cluster.
     pub has_returned: bool,
 }
 
-/// The names by which a cluster recognises itself. The first one is in its requests; the others are former names.
+/// The names of this cluster in `CDN-Loop`. It sends the first one, and also recognises the others, which are its
+/// former names.
 #[derive(Debug, Clone)]
 pub struct ClusterNames(Arc<[String]>);
 
@@ -44,15 +45,17 @@ impl ClusterNames {
 
     /// Returns the clusters that a request has passed through.
     ///
-    /// An upstream may be another registry of this cluster. So a request may return once, but directly: a way back over
-    /// another cluster always is a loop.
+    /// An upstream may be another registry of this cluster, so a request may come back once, directly from this
+    /// cluster. A request that comes back through another cluster is always a loop.
     pub fn passed(&self, headers: &HeaderMap) -> Result<Option<PassedClusters>, LoopDetected> {
         if !headers.contains_key(&CDN_LOOP) {
             return Ok(None);
         }
         let lines = headers.get_all(&CDN_LOOP).iter().filter_map(|line| line.to_str().ok());
         let entries = lines.flat_map(|line| line.split(',')).map(|entry| entry.split(';').next().unwrap_or_default());
-        // Other names are not passed on: by sending them, a client could make an upstream refuse a shared request.
+        // Only the names of Roadstead clusters are forwarded in `CDN-Loop`. Otherwise a client could add the name of
+        // the upstream's CDN. The CDN would then refuse the upstream request as a loop, and fail all clients that share
+        // it.
         let clusters: Vec<&str> = entries.map(str::trim).filter(|name| is_cluster_name(name)).collect();
         let is_own = |name: &&&str| self.0.iter().any(|own| own == **name);
         let returns = clusters.iter().filter(is_own).count();
@@ -64,8 +67,8 @@ impl ClusterNames {
         Ok(names.map(|names| PassedClusters { names, has_returned: returns > 0 }))
     }
 
-    /// The value of `CDN-Loop` for a request to an upstream: what the client's request has passed through, and this
-    /// cluster.
+    /// Builds the `CDN-Loop` value for a request to an upstream: the clusters that the client's request has passed
+    /// through, followed by this cluster.
     pub fn header(&self) -> Option<HeaderValue> {
         let own = self.0.first()?;
         let passed = passed_clusters();
@@ -79,7 +82,8 @@ fn is_cluster_name(name: &str) -> bool {
     id.is_some_and(|id| id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
-/// Handles a request that has passed through these clusters.
+/// Runs the request handler `answer` with `clusters` in a task-local variable. Its requests to upstreams then list
+/// these clusters in `CDN-Loop`.
 pub fn passed_through<F: Future>(clusters: PassedClusters, answer: F) -> TaskLocalFuture<Option<PassedClusters>, F> {
     PASSED_CLUSTERS.scope(Some(clusters), answer)
 }
@@ -89,7 +93,8 @@ pub fn passed_clusters() -> Option<PassedClusters> {
     PASSED_CLUSTERS.try_with(Clone::clone).ok().flatten()
 }
 
-/// Wraps work for a request that continues in a task of its own, and may send requests to upstreams.
+/// Makes the current request's `CDN-Loop` entries, which are task-local, available to `work`. This is needed if `work`
+/// is spawned as a separate task and may send requests to upstreams.
 pub fn carried<F: Future>(work: F) -> TaskLocalFuture<Option<PassedClusters>, F> {
     PASSED_CLUSTERS.scope(passed_clusters(), work)
 }

@@ -27,7 +27,8 @@ fn is_forwarded(headers: &HeaderMap) -> bool {
 
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
-/// Whether a browser sent a request for a web page. Its user did not ask for it, as with `Sec-Fetch-Site: none`.
+/// Whether a browser sent the request on behalf of a web page. `Sec-Fetch-Site: none` means that the user started the
+/// request, for example by typing the address.
 fn is_from_web_page(headers: &HeaderMap) -> bool {
     headers.contains_key(ORIGIN) || headers.get(SEC_FETCH_SITE).is_some_and(|site| site != "none")
 }
@@ -54,7 +55,8 @@ pub(crate) enum RequestedHost {
 }
 
 impl RequestedHost {
-    /// Over HTTP/2, the host is in the URI; `Host` may contradict it, and then the less trustworthy one counts.
+    /// Classifies the host that a request names. Over HTTP/2, both the URI and a `Host` header can name one. If they
+    /// differ, the less trusted class is returned.
     pub fn of(head: &Parts) -> Self {
         let of_uri = head.uri.authority().map(Authority::as_str);
         let of_headers = head.headers.get_all(HOST).iter().map(|host| host.to_str().unwrap_or_default());
@@ -76,7 +78,8 @@ impl RequestedHost {
     }
 }
 
-/// The names by which containers reach their host. No other name below `internal` counts: private networks have such names.
+/// The names by which containers reach their host. Other names below `.internal` are not trusted, because private
+/// networks use them for other machines.
 const HOST_OF_CONTAINERS: [&str; 2] = ["host.docker.internal", "host.containers.internal"];
 
 /// Whether a name always means this machine: `localhost` and the names below it (RFC 6761 section 6.3), and those by which

@@ -1,4 +1,4 @@
-//! One connection of a client: its protocol, its requests, and its end.
+//! Serves the HTTP requests of one client connection, and closes it.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -30,16 +30,18 @@ use super::tls_and_proxy_protocol::{Established, ListenerTransport, tcp_of};
 use super::unread_answers::{AnswerBudgets, HasOwnBudget, UnreadFrame};
 use crate::headers::client_address::OverTls;
 use crate::limits::concurrency::RequestSlots;
-use crate::metrics::load::{InFlightGuard, Load};
+use crate::metrics::{Running, RunningGuard};
 
 /// Largest header block of a request. Bearer tokens of CI providers reach 8 KiB.
 const REQUEST_HEADERS_MAX_BYTES: usize = 32 * 1024;
-/// Largest header block of a response. No budget counts headers, and those of redirects and links repeat the request's address.
+/// The maximum size of a response's headers. A limit is needed because no memory budget covers headers, and a client
+/// can inflate them: `Location` and `Link` repeat the URL of the request.
 const RESPONSE_HEADERS_MAX_BYTES: usize = 8 * 1024;
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
-/// The gateway serves no web pages here. If a browser shows a response anyway, it must not run anything in it.
+/// A `Content-Security-Policy` that blocks all active content. It is for responses that are not web pages, in case a
+/// browser displays one anyway.
 const NO_ACTIVE_CONTENT: HeaderValue = HeaderValue::from_static("default-src 'none'; frame-ancestors 'none'; sandbox");
 
 /// Concurrent requests of an HTTP/2 connection.
@@ -49,20 +51,22 @@ const STREAMS_MAX: u32 = 100;
 const RECEIVE_WINDOW: u32 = 65_535;
 /// Bytes of a response that are buffered for an HTTP/2 client.
 const SEND_BUFFER: usize = 64 * 1024;
-/// Most headers of a request. HTTP/2 repeats a header in one byte, and each one takes a hundred bytes here.
+/// The maximum number of headers in a request. HTTP/2 can encode a repeated header in one byte, but each decoded header
+/// takes about a hundred bytes of memory.
 const HEADERS_MAX: usize = 100;
 
 static PROTOCOL: LazyLock<auto::Builder<TokioExecutor>> = LazyLock::new(|| {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http1()
-        // The listener closes idle connections. A timer for each request would take a tenth of the time of a pull from
-        // memory.
+        // hyper's timeout for request headers is off, because the listener closes idle connections itself. Setting a
+        // timer for each request would cost a tenth of the time that it takes to serve a pull from memory.
         .header_read_timeout(None)
         .max_buf_size(REQUEST_HEADERS_MAX_BYTES)
         .http2()
         .timer(TokioTimer::new())
-        // Limits the memory that a client can occupy by not reading, for each stream.
+        // The HTTP/2 limits below bound the memory that a client can occupy by opening streams and not reading the
+        // responses.
         .max_concurrent_streams(STREAMS_MAX)
         .max_send_buf_size(SEND_BUFFER)
         .initial_stream_window_size(RECEIVE_WINDOW)
@@ -75,32 +79,33 @@ static PROTOCOL: LazyLock<auto::Builder<TokioExecutor>> = LazyLock::new(|| {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub(super) enum CloseMode {
-    /// After the running requests. The client is asked to send no others.
+    /// The connection is closed after its running requests have ended. The client is asked to send no new ones.
     Gracefully = 1,
-    /// Immediately.
+    /// The connection is closed immediately, which aborts its running requests.
     AtOnce = 2,
 }
 
 /// The state that a connection's task, its requests and its listener share.
 pub(super) struct ClientConnection {
     handler: Arc<dyn RequestHandler>,
-    load: Load,
+    requests: Running,
     budgets: AnswerBudgets,
     authorized: Authorized,
     /// `begun` counts received requests, and `ended` those whose responses were sent or dropped.
     begun: AtomicU32,
     ended: AtomicU32,
-    /// Frames of responses that were sent, and requests that began while no other was running.
+    /// Counts the response frames that were sent, and the requests that began on an idle connection.
     progress: AtomicU32,
-    /// A [`CloseMode`], or 0.
+    /// The requested [`CloseMode`] as a number, or 0 if the connection is not being closed.
     close_mode: AtomicU8,
     task: AtomicWaker,
-    /// A response body failed, and its framing cannot show that to the client.
+    /// Set if a response body failed and the client cannot detect that, because the body ends with the connection
+    /// (HTTP/1.0 without `Content-Length`).
     body_failed: AtomicBool,
 }
 
 impl ClientConnection {
-    pub(super) fn new(handler: Arc<dyn RequestHandler>, load: Load, budgets: AnswerBudgets) -> Arc<Self> {
+    pub(super) fn new(handler: Arc<dyn RequestHandler>, requests: Running, budgets: AnswerBudgets) -> Arc<Self> {
         let authorized = Authorized::default();
         let begun = AtomicU32::new(0);
         let ended = AtomicU32::new(0);
@@ -108,7 +113,7 @@ impl ClientConnection {
         let close_mode = AtomicU8::new(0);
         let task = AtomicWaker::new();
         let body_failed = AtomicBool::new(false);
-        Arc::new(Self { handler, load, budgets, authorized, begun, ended, progress, close_mode, task, body_failed })
+        Arc::new(Self { handler, requests, budgets, authorized, begun, ended, progress, close_mode, task, body_failed })
     }
 
     /// Whether no request is running.
@@ -117,8 +122,8 @@ impl ClientConnection {
         self.begun.load(Ordering::Acquire) == ended
     }
 
-    /// Changes whenever a response makes progress or ends, and when a request begins on an idle connection. A client
-    /// that reads no answers makes no progress by sending further requests.
+    /// A counter for detecting stalled connections. It changes when a response sends data or ends, and when a request
+    /// begins on an idle connection. A client that reads no responses cannot change it by sending further requests.
     pub(super) fn progress(&self) -> u32 {
         self.ended.load(Ordering::Acquire).wrapping_add(self.progress.load(Ordering::Relaxed))
     }
@@ -194,12 +199,13 @@ impl ClientConnection {
     ) -> Result<Response<RunningBody>, Infallible> {
         let running = RunningRequest::new(Arc::clone(&self));
         let is_http_1_0 = request.version() < Version::HTTP_11;
-        // hyper omits the body itself over HTTP/1.
+        // The response to a HEAD request has no body. hyper drops the body itself over HTTP/1, so only HTTP/2 needs
+        // this.
         let omits_body = request.method() == Method::HEAD && request.version() == Version::HTTP_2;
         let (mut head, body) = request.into_parts();
         let body = match head.method {
-            // These have no body by definition (RFC 9110 §9.3.1). If a client sends one, it is discarded as it arrives, and
-            // not held until the request ends.
+            // GET and HEAD requests have no meaningful body (RFC 9110 §9.3.1). If a client sends one, it is discarded
+            // as it arrives, and not held until the request ends.
             Method::GET | Method::HEAD => {
                 drop(body);
                 Body::empty()
@@ -249,7 +255,7 @@ impl ClientConnection {
 
 pub(super) struct RunningRequest {
     connection: Arc<ClientConnection>,
-    _counted: InFlightGuard,
+    _counted: RunningGuard,
 }
 
 impl RunningRequest {
@@ -258,7 +264,7 @@ impl RunningRequest {
             connection.progress.fetch_add(1, Ordering::Relaxed);
         }
         connection.begun.fetch_add(1, Ordering::AcqRel);
-        Self { _counted: connection.load.request(), connection }
+        Self { _counted: connection.requests.begin(), connection }
     }
 }
 
@@ -268,24 +274,28 @@ impl Drop for RunningRequest {
     }
 }
 
-/// The body of a response. Its request runs until the body is sent or dropped. Not boxed, because every pull from
-/// memory has one.
+/// A response body that keeps its request counted as running until the body is sent or dropped. It is not boxed, which
+/// saves an allocation for every response.
 struct RunningBody {
     body: Body,
-    /// Decides which budget the frames count for. `None` if the body has its own.
+    /// Whether the client is authenticated. That selects the memory budget for response data that the client has not
+    /// read yet. `None` if the body limits its own memory use.
     counted_for: Option<Authorized>,
-    /// The rest of the last frame of `body`.
+    /// The part of the current frame of `body` that has not been sent to the client yet.
     unread: Option<UnreadFrame>,
     running: RunningRequest,
     has_begun: bool,
     /// Whether a client can distinguish the end of the body from the end of the connection.
     is_framed: bool,
-    /// `None` for a response from memory.
+    /// The request's shares of the concurrency limits, held until the body ends. `None` for a response that is served
+    /// from memory.
     _slots: Option<RequestSlots>,
 }
 
 impl RunningBody {
-    /// hyper polls a body once before it waits for the client, so a body in memory counts from the start.
+    /// Returns the next piece of the body. Each large frame counts against the memory budget for unsent responses until
+    /// it is sent. hyper polls a body once before it waits for the client, so the first frame is counted even if the
+    /// client reads nothing.
     fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let mut unread = match (self.unread.take(), &self.counted_for) {
             (Some(unread), _) => unread,
@@ -313,7 +323,8 @@ impl http_body::Body for RunningBody {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let frame = self.poll_piece(cx);
         if frame.is_ready() {
-            // This frame may wait until the client reads. The previous one was sent.
+            // The previous frame has been sent, which counts as progress. The new frame does not count yet, because it
+            // may have to wait until the client reads.
             if self.has_begun {
                 self.running.connection.progress.fetch_add(1, Ordering::Relaxed);
             }
@@ -334,27 +345,24 @@ impl http_body::Body for RunningBody {
     }
 }
 
-/// The client's request id if it is harmless, else a new one.
+/// Returns the client's `X-Request-Id` if it has a valid form, and otherwise generates an id.
 fn request_id(headers: &HeaderMap) -> HeaderValue {
     let client_id = headers.get(REQUEST_ID).filter(|value| is_request_id(value.as_bytes()));
     client_id.cloned().unwrap_or_else(next_id)
 }
 
-/// Unique in this process by a counter, and among processes by its random start. Randomness for each id would be a
-/// system call per request.
+/// Generates a request id from a counter that starts at a random value, so that ids also differ between processes. A
+/// random value for each id would cost a system call per request.
 fn next_id() -> HeaderValue {
-    static LAST: LazyLock<AtomicU64> = LazyLock::new(|| {
-        let mut bytes = [0; 8];
-        // Without randomness, two processes may produce equal ids. A pull does not fail for that.
-        let _ = getrandom::fill(&mut bytes);
-        AtomicU64::new(u64::from_be_bytes(bytes))
-    });
+    // If the system provides no random number, the counter starts at 0. Two processes may then produce equal ids, which
+    // is better than failing the request.
+    static LAST: LazyLock<AtomicU64> = LazyLock::new(|| AtomicU64::new(getrandom::u64().unwrap_or_default()));
     let hex = encode_hex(&LAST.fetch_add(1, Ordering::Relaxed).to_be_bytes());
     HeaderValue::from_maybe_shared(Bytes::from(hex)).unwrap_or(HeaderValue::from_static("-"))
 }
 
-/// The stream of a connection. It is reset, not closed, after the failure of a body whose framing cannot show it: over
-/// HTTP/1.0, a body without a length is complete when the connection closes (RFC 9112 §8).
+/// The stream of a connection. Over HTTP/1.0, a body without a length counts as complete when the connection closes
+/// (RFC 9112 §8). If such a body fails, the stream is therefore reset and not closed.
 struct ClientStream {
     stream: Box<dyn roadstead_rpc::Connection>,
     connection: Arc<ClientConnection>,

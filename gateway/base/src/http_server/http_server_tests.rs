@@ -7,6 +7,7 @@ use bytes::Bytes;
 use http::{Method, Request, Response};
 use http_body_util::BodyExt as _;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use roadstead_proto::limits;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 
 use super::*;
@@ -46,7 +47,7 @@ async fn exchange(request: &[u8]) -> (String, Duration) {
         Box::new(Waiting(vec![server_end])),
         ListenerTransport::default(),
         Arc::new(Slow),
-        Load::default(),
+        Running::default(),
         stop.clone(),
         Duration::ZERO,
     ));
@@ -73,7 +74,7 @@ async fn an_idle_http2_connection_is_closed_though_its_client_answers_pings() {
         listener,
         ListenerTransport::default(),
         answer,
-        Load::default(),
+        Running::default(),
         stop.clone(),
         Duration::ZERO,
     ));
@@ -112,7 +113,7 @@ async fn taken_of_unread_bodies(method: Method) -> usize {
     let listener = Box::new(Waiting(vec![server_end]));
     let stop = CancellationToken::new();
     let transport = ListenerTransport::default();
-    let load = Load::default();
+    let load = Running::default();
     let served = tokio::spawn(serve(listener, transport, Arc::new(Slow), load, stop.clone(), Duration::ZERO));
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(client_end));
     let (client, connection) = handshake.await.unwrap();
@@ -131,7 +132,9 @@ async fn taken_of_unread_bodies(method: Method) -> usize {
     let requests: Vec<_> = requests.collect();
     // The clock is paused, so this ends when nothing moves any more.
     tokio::time::sleep(SLOW / 10).await;
-    requests.iter().for_each(tokio::task::JoinHandle::abort);
+    for request in &requests {
+        request.abort();
+    }
     connection.abort();
     stop.cancel();
     served.await.unwrap();
@@ -146,14 +149,6 @@ async fn little_of_an_unread_body_is_held() {
     // More than the window of the connection: what arrives is discarded, and the window opened again.
     let discarded = taken_of_unread_bodies(Method::GET).await;
     assert!(discarded > 5 * window, "{discarded}");
-}
-
-#[test]
-fn failures_to_accept_are_logged_once_a_minute() {
-    let mut failures = AcceptFailures::default();
-    let began = Instant::now();
-    let logged: Vec<_> = (0..1300).filter_map(|n| failures.add(began + ACCEPT_PAUSE * n)).collect();
-    assert_eq!(logged, [1, 600, 600]);
 }
 
 /// Answers with the client's address.
@@ -185,7 +180,7 @@ async fn only_trusted_proxies_may_name_the_client_by_the_proxy_protocol() {
             ListenerTransport { certificate: None, proxies: TrustedProxies::of(&[trusted.parse().unwrap()]) };
         let stop = CancellationToken::new();
         let handler = Arc::new(ClientAddress);
-        let load = Load::default();
+        let load = Running::default();
         let served = tokio::spawn(serve(Box::new(listener), transport, handler, load, stop.clone(), Duration::ZERO));
         client.write_all(&[&header, REQUEST].concat()).await.unwrap();
         let mut response = String::new();
@@ -207,7 +202,7 @@ impl RequestHandler for Large {
     async fn answer(&self, request: IncomingRequest) -> Response<Body> {
         let uri = &request.head.uri;
         match uri.path() {
-            "/signed-in" => request.authorized.set(true),
+            "/signed-in" => request.authorized.set(Authentication::SignedIn),
             "/redirect" => {
                 return Response::builder().header("location", uri.query().unwrap()).body(Body::empty()).unwrap();
             }
@@ -222,7 +217,14 @@ async fn unread_answers(targets: &[&str]) -> Vec<Response<hyper::body::Incoming>
     let (client_end, server_end) = duplex(1 << 16);
     let listener = Box::new(Waiting(vec![server_end]));
     let stop = CancellationToken::new();
-    tokio::spawn(serve(listener, ListenerTransport::default(), Arc::new(Large), Load::default(), stop, Duration::ZERO));
+    tokio::spawn(serve(
+        listener,
+        ListenerTransport::default(),
+        Arc::new(Large),
+        Running::default(),
+        stop,
+        Duration::ZERO,
+    ));
     let mut client = hyper::client::conn::http2::Builder::new(TokioExecutor::new());
     let handshake = client.initial_stream_window_size(16 * 1024).handshake(TokioIo::new(client_end));
     let (mut client, connection) = handshake.await.unwrap();

@@ -1,6 +1,7 @@
-//! The open connections of a listener. Idle ones are closed after [`limits::CONNECTION_IDLE`], or earlier if the
-//! process has no file descriptors left. In that case, connections whose clients do not read are closed too, and those
-//! that never had an authorized request. Of the latter, a listener keeps a [limited number](unidentified_connections) in any case.
+//! The open connections of a listener. Idle connections are closed after [`limits::CONNECTION_IDLE`]. If the process
+//! runs out of file descriptors, the listener does not wait for that timeout. It then also closes connections whose
+//! clients do not read, or that never had an authorized request. The number of connections without an authorized
+//! request is [always limited](unidentified_connections).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,20 +13,21 @@ use tokio::time::Instant;
 use super::connection::{ClientConnection, CloseMode};
 use crate::headers::client_address::ClientNetwork;
 
-/// To make room for new connections, one in this many without progress is closed.
+/// When file descriptors run out, the listener closes 1/`CLOSED_PART` of the connections that make no progress.
 const CLOSED_PART: usize = 4;
-/// How long a request may wait for an upstream. After that, its connection may be closed to make room, like an idle
-/// one.
+/// How long a running request may make no progress, for example while it waits for an upstream. After that, its
+/// connection may be closed if file descriptors run out.
 const STALLED_AFTER: Duration = Duration::from_secs(30);
 /// A client that reads nothing of its response for this long counts as disconnected.
-const STALLED_MAX: Duration = Duration::from_secs(15 * 60);
+const STALLED_MAX: Duration = Duration::from_mins(15);
 
-/// See the module documentation.
+/// The open connections of a listener, with the progress by which idle and stalled ones are detected.
 #[derive(Default)]
 pub(super) struct OpenConnections {
-    /// From the oldest to the newest.
+    /// The connections, from the oldest to the newest.
     all: Vec<OpenConnection>,
-    /// Connections without an authorized request at the last count, and all newer ones.
+    /// An upper bound on the connections without an authorized request: their last exact count, plus all connections
+    /// accepted since.
     unidentified: usize,
 }
 
@@ -39,7 +41,7 @@ struct OpenConnection {
 }
 
 impl OpenConnection {
-    /// Checks for progress. Returns the time since which there has been none.
+    /// Checks whether the connection has made progress since the last check. Returns when progress was last seen.
     fn check_progress(&mut self, now: Instant) -> Instant {
         let progress = self.connection.progress();
         if progress != self.progress {
@@ -59,8 +61,8 @@ impl OpenConnections {
         self.all.push(OpenConnection { connection, client, accepted: now, progress: 0, quiet_since: now });
     }
 
-    /// Closes connections that never had an authorized request, until three quarters of `most` remain. A quarter at a
-    /// time, so that a flood does not cause a search for each connection.
+    /// Closes connections that never had an authorized request, until only three quarters of the limit `most` remain.
+    /// Closing many at once avoids a scan of all connections for each new one during a flood.
     fn close_unidentified(&mut self, most: usize) {
         let is_unidentified = |open: &&OpenConnection| !open.connection.authorized().is_set();
         let open =
@@ -68,7 +70,9 @@ impl OpenConnections {
         let mut found: Vec<_> =
             open.filter(is_unidentified).map(|open| (open.client, Arc::clone(&open.connection))).collect();
         let surplus = unidentified_connections::remove_surplus(&mut found, most - most / 4, |(client, _)| *client);
-        surplus.iter().for_each(|(_, connection)| connection.close(CloseMode::AtOnce));
+        for (_, connection) in &surplus {
+            connection.close(CloseMode::AtOnce);
+        }
         self.unidentified = found.len();
     }
 
@@ -79,7 +83,7 @@ impl OpenConnections {
     /// Closes connections that have been idle for too long. A client that ignores the graceful close is cut off at the
     /// next check.
     pub(super) fn close_idle(&mut self, now: Instant) {
-        // The task of a closed connection has dropped its reference.
+        // Removes the connections that have ended. This list holds the only remaining reference to those.
         self.all.retain(|open| Arc::strong_count(&open.connection) > 1);
         for open in &mut self.all {
             let quiet = now.duration_since(open.check_progress(now));
@@ -93,15 +97,15 @@ impl OpenConnections {
         }
     }
 
-    /// Closes some of the idle, stalled or unauthorized connections, starting with the oldest in that state. Returns
-    /// how many.
+    /// Frees file descriptors by closing some connections that are idle, are stalled, or never had an authorized
+    /// request. Those that have been in that state longest are closed first. Returns how many were closed.
     pub(super) fn make_room(&mut self, now: Instant) -> usize {
         let mut quiet = Vec::new();
         for open in &mut self.all {
             let quiet_since = open.check_progress(now);
             let since = if !open.connection.authorized().is_set() {
-                // Without credentials, a client could keep a connection busy for ever: with responses that it does not
-                // read, or requests that it resets.
+                // A connection without an authorized request counts as idle since it was accepted. Otherwise a client
+                // without credentials could keep it busy for ever, by not reading responses or by resetting requests.
                 open.accepted
             } else if open.connection.is_idle() {
                 quiet_since
@@ -114,12 +118,16 @@ impl OpenConnections {
         }
         quiet.sort_by_key(|(since, _)| *since);
         quiet.truncate(quiet.len().div_ceil(CLOSED_PART));
-        quiet.iter().for_each(|(_, connection)| connection.close(CloseMode::AtOnce));
+        for (_, connection) in &quiet {
+            connection.close(CloseMode::AtOnce);
+        }
         quiet.len()
     }
 
     pub(super) fn close(&self, mode: CloseMode) {
-        self.all.iter().for_each(|open| open.connection.close(mode));
+        for open in &self.all {
+            open.connection.close(mode);
+        }
     }
 }
 
@@ -131,8 +139,8 @@ mod tests {
 
     use super::*;
     use crate::http_server::connection::RunningRequest;
-    use crate::http_server::{AnswerBudgets, IncomingRequest, RequestHandler};
-    use crate::metrics::load::Load;
+    use crate::http_server::{AnswerBudgets, Authentication, IncomingRequest, RequestHandler};
+    use crate::metrics::Running;
 
     struct EmptyResponse;
 
@@ -144,7 +152,7 @@ mod tests {
     }
 
     fn new_connection() -> Arc<ClientConnection> {
-        ClientConnection::new(Arc::new(EmptyResponse), Load::default(), AnswerBudgets::default())
+        ClientConnection::new(Arc::new(EmptyResponse), Running::default(), AnswerBudgets::default())
     }
 
     fn client(last: u8) -> ClientNetwork {
@@ -162,7 +170,7 @@ mod tests {
         };
         let known = open(1);
         let other = open(2);
-        known.authorized().set(true);
+        known.authorized().set(Authentication::SignedIn);
         let silent: Vec<_> = (0..2 * unidentified_connections::most()).map(|_| open(1)).collect();
         let kept = silent.iter().filter(|connection| !connection.is_closing()).count();
         assert!(kept <= unidentified_connections::most(), "{kept}");
@@ -201,7 +209,7 @@ mod tests {
     fn a_connection_whose_client_reads_nothing_is_closed_after_a_while() {
         let began = Instant::now();
         let connection = new_connection();
-        connection.authorized().set(true);
+        connection.authorized().set(Authentication::SignedIn);
         let _request = RunningRequest::new(Arc::clone(&connection));
         let mut connections = OpenConnections::default();
         connections.add(Arc::clone(&connection), client(1), began);

@@ -25,16 +25,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::warn;
 
-use crate::metrics::load::Load;
-pub use request::{Authorized, IncomingRequest, RequestHandler};
+use crate::metrics::Running;
+use crate::telemetry::log_limit::LogLimit;
+pub use request::{Authentication, Authorized, IncomingRequest, RequestHandler};
 pub use tls_and_proxy_protocol::{ListenerTransport, ServerCertificate};
 use unread_answers::AnswerBudgets;
 pub use unread_answers::HasOwnBudget;
-
-/// Pause after a connection could not be accepted. The usual cause is a lack of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How often that is logged: it lasts until an operator acts, and accepting is retried ten times a second.
-const ACCEPT_FAILURES_LOGGED_EVERY: Duration = Duration::from_secs(60);
 
 /// The source of connections: TCP in production, a simulated network in tests.
 #[async_trait]
@@ -52,49 +48,33 @@ impl Listener for TcpListener {
     }
 }
 
-/// Connections that could not be accepted.
-#[derive(Debug, Default)]
-struct AcceptFailures {
-    logged_at: Option<Instant>,
-    unlogged: u64,
-}
-
-impl AcceptFailures {
-    /// Counts a failure. Returns the number of failures since the last log line, if another one is due.
-    fn add(&mut self, now: Instant) -> Option<u64> {
-        self.unlogged += 1;
-        if self.logged_at.is_some_and(|at| now.duration_since(at) < ACCEPT_FAILURES_LOGGED_EVERY) {
-            return None;
-        }
-        self.logged_at = Some(now);
-        Some(std::mem::take(&mut self.unlogged))
-    }
-}
-
-/// Serves until `stop`, then waits for running requests, at most `drain_timeout`. Requests count towards `load`.
+/// Serves connections until `stop` is cancelled, and then waits at most `drain_timeout` for the running requests.
+/// `requests` counts the running requests.
 pub fn serve(
     listener: Box<dyn Listener>,
     transport: ListenerTransport,
     handler: Arc<dyn RequestHandler>,
-    load: Load,
+    requests: Running,
     stop: CancellationToken,
     drain_timeout: Duration,
 ) -> BoxFuture<'static, ()> {
-    Box::pin(accept_all(listener, transport, handler, load, stop, drain_timeout))
+    Box::pin(accept_all(listener, transport, handler, requests, stop, drain_timeout))
 }
 
 async fn accept_all(
     mut listener: Box<dyn Listener>,
     transport: ListenerTransport,
     handler: Arc<dyn RequestHandler>,
-    load: Load,
+    requests: Running,
     stop: CancellationToken,
     drain_timeout: Duration,
 ) {
     let mut connections = OpenConnections::default();
     let budgets = AnswerBudgets::default();
     let tasks = TaskTracker::new();
-    let mut failures = AcceptFailures::default();
+    // Accept errors are logged at a limited rate, because they can repeat ten times a second until an operator acts.
+    let failure_log = LogLimit::new();
+    let mut failures = 0_u64;
     let mut checks = tokio::time::interval(limits::CONNECTION_CHECK_INTERVAL);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -108,7 +88,7 @@ async fn accept_all(
         };
         match accepted {
             Ok((stream, peer)) => {
-                let connection = ClientConnection::new(Arc::clone(&handler), load.clone(), budgets.clone());
+                let connection = ClientConnection::new(Arc::clone(&handler), requests.clone(), budgets.clone());
                 // An IPv4 client of an IPv6 listener counts as an IPv4 client.
                 let client = peer.ip().to_canonical();
                 connections.add(Arc::clone(&connection), client.into(), Instant::now());
@@ -116,10 +96,12 @@ async fn accept_all(
             }
             Err(error) => {
                 let closed = connections.make_room(Instant::now());
-                if let Some(times) = failures.add(Instant::now()) {
+                failures += 1;
+                if failure_log.allows() {
+                    let times = std::mem::take(&mut failures);
                     warn!(%error, times, closed, "connections could not be accepted, so idle ones were closed: if too many files are open, raise the limit (ulimit -n)");
                 }
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(limits::ACCEPT_PAUSE).await;
             }
         }
     }

@@ -16,30 +16,39 @@ use tracing::{Instrument as _, info_span};
 pub struct IncomingRequest {
     /// Request line and headers.
     pub head: Parts,
-    /// The body; its reader limits the size.
+    /// The request body. It has no size limit yet, so the code that reads it must apply one.
     pub body: Body,
-    /// Appears in log lines and in the response's `X-Request-Id`.
+    /// The request ID. It appears in log lines and in the response's `X-Request-Id`.
     pub id: HeaderValue,
     pub client: IpAddr,
-    /// To be set when the request is authorized.
+    /// The handler sets this once it has authorized the request.
     pub authorized: Authorized,
 }
 
-/// What a client has proved, on its connection and in one request.
+/// Whether a request has valid credentials.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Authentication {
+    /// The request has no credentials, or they have not been verified yet.
+    Anonymous,
+    SignedIn,
+}
+
+/// Records whether a connection has had an authorized request, and whether the current request has valid credentials.
 #[derive(Debug, Clone, Default)]
 pub struct Authorized {
-    /// Whether the connection has had an authorized request. If file descriptors run out, the others can be closed even
-    /// while they have running requests.
+    /// Whether the connection has had an authorized request. If file descriptors run out, connections without one can
+    /// be closed even while they have running requests.
     connection: Arc<AtomicBool>,
-    /// Per request, because a load balancer sends the requests of many clients over one connection.
+    /// Whether this request has valid credentials. It is kept per request, because a load balancer sends the requests
+    /// of many clients over one connection.
     is_signed_in: Arc<AtomicBool>,
 }
 
 impl Authorized {
     /// Marks the request as authorized: by valid credentials, or as an anonymous pull.
-    pub fn set(&self, is_signed_in: bool) {
+    pub fn set(&self, authentication: Authentication) {
         self.connection.store(true, Ordering::Relaxed);
-        self.is_signed_in.store(is_signed_in, Ordering::Relaxed);
+        self.is_signed_in.store(authentication == Authentication::SignedIn, Ordering::Relaxed);
     }
 
     pub fn is_signed_in(&self) -> bool {

@@ -1,7 +1,6 @@
 //! Reads request bodies completely, with limits on size and time.
 
 use std::pin::pin;
-use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -11,16 +10,13 @@ use roadstead_proto::limits;
 
 use crate::limits::buffer_memory::Buffer;
 
-/// How long a body may take to arrive.
-const API_BODY_TIMEOUT: Duration = Duration::from_secs(30);
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BodyError {
     /// The body is longer than [`limits::API_BODY_MAX`].
     TooLarge,
-    /// The body broke off, or took longer than `API_BODY_TIMEOUT`.
+    /// The body broke off, or took longer than `limits::REQUEST_BODY_TIMEOUT`.
     Broken,
-    /// The buffer budget has no memory left, or too many requests wait for their body.
+    /// There is no memory left for request bodies, or too many requests are already waiting for their body.
     Busy,
 }
 
@@ -28,12 +24,13 @@ pub enum BodyError {
 pub async fn read(body: Body, buffer: Buffer) -> Result<Bytes, BodyError> {
     let (pending, owner) = buffer.pending();
     let mut reading = pin!(read_all(body, buffer));
-    // Most bodies arrive together with their headers.
+    // Most bodies arrive together with their headers. These do not count against the limit on requests that wait for a
+    // body.
     if let Some(read) = poll_immediate(&mut reading).await {
         return read;
     }
     let _slot = pending.try_take(&owner).ok_or(BodyError::Busy)?;
-    tokio::time::timeout(API_BODY_TIMEOUT, reading).await.unwrap_or(Err(BodyError::Broken))
+    tokio::time::timeout(limits::REQUEST_BODY_TIMEOUT, reading).await.unwrap_or(Err(BodyError::Broken))
 }
 
 async fn read_all(mut body: Body, mut buffer: Buffer) -> Result<Bytes, BodyError> {

@@ -41,7 +41,8 @@ impl Tls {
 }
 
 impl ServerCertificate {
-    /// `certificate` is followed by its intermediate certificates. Both texts are PEM.
+    /// Loads a certificate and its private key from PEM. In `certificate`, the server's certificate comes first,
+    /// followed by any intermediate certificates.
     ///
     /// # Errors
     /// If a text is no PEM, or the key does not belong to the certificate.
@@ -52,13 +53,13 @@ impl ServerCertificate {
     /// Uses another certificate for new connections.
     ///
     /// # Errors
-    /// As [`ServerCertificate::new`]. The previous certificate stays in use.
+    /// If a text is not PEM, or the key does not belong to the certificate. The previous certificate stays in use.
     pub fn replace(&self, certificate: &str, key: &Secret) -> Result<(), CertificateError> {
         self.0.store(Arc::new(Tls::new(certificate, key)?));
         Ok(())
     }
 
-    /// When the certificate expires, or one of its intermediate certificates.
+    /// The earliest expiry of the certificate and its intermediate certificates.
     pub fn expires_at(&self) -> Timestamp {
         self.0.load().expires_at
     }
@@ -70,7 +71,7 @@ impl fmt::Debug for ServerCertificate {
     }
 }
 
-/// How the connections of a listener begin. The default is plain HTTP.
+/// What a listener expects on a connection before HTTP: a PROXY protocol header, TLS, or (by default) neither.
 #[derive(Debug, Clone, Default)]
 pub struct ListenerTransport {
     pub certificate: Option<ServerCertificate>,
@@ -78,10 +79,11 @@ pub struct ListenerTransport {
     pub proxies: Option<TrustedProxies>,
 }
 
-/// A connection on which HTTP begins.
+/// A connection that is ready for HTTP: any PROXY protocol header has been read, and any TLS handshake is done.
 pub(super) struct Established {
     pub(super) stream: Box<dyn Connection>,
-    /// The address of the client, or of the last proxy if that did not report it.
+    /// The client's address. If a proxy made the connection and sent no PROXY protocol header, this is the proxy's
+    /// address.
     pub(super) client: IpAddr,
     pub(super) is_tls: bool,
 }
@@ -106,7 +108,7 @@ impl ListenerTransport {
 async fn proxied_client(stream: &mut Box<dyn Connection>) -> io::Result<Option<IpAddr>> {
     let Some(tcp) = tcp_of(&**stream) else { return Ok(None) };
     let mut first = [0];
-    // TLS and HTTP begin with other bytes.
+    // The first byte shows whether a PROXY protocol header follows, because TLS and HTTP begin with other bytes.
     if tcp.peek(&mut first).await? == 0 || first[0] != v2::PROTOCOL_PREFIX[0] {
         return Ok(None);
     }
@@ -119,12 +121,12 @@ async fn proxied_client(stream: &mut Box<dyn Connection>) -> io::Result<Option<I
     Ok(match header.addresses {
         v2::Addresses::IPv4(addresses) => Some(addresses.source_address.into()),
         v2::Addresses::IPv6(addresses) => Some(IpAddr::V6(addresses.source_address).to_canonical()),
-        // The proxy's own health check.
+        // The header has no client IP address. Proxies send such headers for their own health checks.
         v2::Addresses::Unspecified | v2::Addresses::Unix(_) => None,
     })
 }
 
-/// Signature, version, address family, and the length of the rest.
+/// The fixed part of a PROXY protocol header, in bytes: signature, version, address family, and the length of the rest.
 const PROXY_HEADER_MIN: usize = 16;
 
 /// The TCP connection below a stream, for options that only TCP has.

@@ -1,9 +1,9 @@
 //! Memory for answers that clients have not read yet. Every response of a listener passes through it, except for the
 //! bodies of blobs.
 //!
-//! When they take too much, some of them end, and their clients see a broken connection or stream: the larger an answer is and the
-//! longer its client has read nothing, the sooner. So clients that do not read make room for the others, however many addresses they
-//! have, and no request is refused.
+//! When unread responses exceed the budget, some are aborted, and their clients see a broken connection or stream. The
+//! largest responses whose clients have read nothing for the longest time are aborted first. So clients that do not
+//! read cannot block the others, however many addresses they use, and no request has to be refused.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,44 +18,49 @@ use tracing::warn;
 
 use crate::telemetry::log_limit::LogLimit;
 
-/// Memory for the unread answers of one [`UnreadAnswers`].
+/// The maximum number of bytes that one [`UnreadAnswers`] budget holds for responses that clients have not read yet.
 const UNREAD_MAX: usize = 64 * 1024 * 1024;
-/// Answers up to this size do not count, and larger ones are sent in pieces of it. Nearly all manifests are smaller, and a connection
-/// has at most a hundred answers.
+/// Large responses are sent in pieces of this size. Smaller responses are exempt from the memory budget for responses
+/// that clients have not read yet. The exemption covers nearly all manifests, and is bounded because a connection has
+/// at most a hundred concurrent responses.
 const PIECE_BYTES: usize = 16 * 1024;
-/// The same for a connection that has had no authorized request.
+/// The size of the pieces in which a response is sent on a connection that has had no authorized request. Other
+/// connections use `PIECE_BYTES`.
 const UNAUTHORIZED_PIECE_BYTES: usize = 2 * 1024;
 
-/// An extension of a response whose body limits the memory of its unread parts itself. They are sent without a copy.
+/// A response extension that exempts the body from the budget for unread responses, because the body limits its memory
+/// itself. Its frames are sent without a copy.
 #[derive(Debug, Clone, Copy)]
 pub struct HasOwnBudget;
 
-/// See the module documentation. Clones share the memory.
+/// A memory budget for responses that clients have not read yet. Clones share the budget.
 #[derive(Debug, Clone, Default)]
 pub(super) struct UnreadAnswers(Arc<Mutex<HeldContents>>);
 
 #[derive(Debug, Default)]
 struct HeldContents {
     total_bytes: usize,
-    /// All clients that read the same manifest of the cache hold one content.
+    /// The response data that is still to be sent, keyed by its memory address and length. A cached manifest therefore
+    /// counts only once, however many clients are reading it.
     contents: HashMap<MemoryRange, HeldContent>,
     last_id: u64,
 }
 
-/// Address and length.
+/// The memory address and the length of a buffer.
 type MemoryRange = (usize, usize);
 
 #[derive(Debug)]
 struct HeldContent {
-    /// Distinguishes the content from a later one at the same address.
+    /// A unique ID. It distinguishes this buffer from a later one that is allocated at the same address.
     id: u64,
     bytes: Bytes,
     readers: usize,
-    /// When one of the readers last took a piece.
+    /// When a client last read a piece of these bytes.
     read_at: Instant,
 }
 
-/// The memory of a listener. Clients that have not signed in end no answers of those that have.
+/// A listener's two budgets for unread responses. They are separate, so that anonymous clients cannot cause responses
+/// to authenticated clients to be aborted.
 #[derive(Debug, Clone, Default)]
 pub(super) struct AnswerBudgets {
     pub(super) signed_in: UnreadAnswers,
@@ -63,7 +68,8 @@ pub(super) struct AnswerBudgets {
 }
 
 impl UnreadAnswers {
-    /// Counts a frame of a response until its last piece is taken. Returns the frame if it is too small to count.
+    /// Counts a response frame against the memory budget until all of it has been sent. A frame that is too small to be
+    /// counted is handed back as `Err`.
     pub(super) fn hold(&self, bytes: Bytes, is_authorized: bool) -> Result<UnreadFrame, Bytes> {
         let piece_bytes = if is_authorized { PIECE_BYTES } else { UNAUTHORIZED_PIECE_BYTES };
         if bytes.len() <= piece_bytes {
@@ -76,7 +82,7 @@ impl UnreadAnswers {
 }
 
 impl HeldContents {
-    /// Adds a reader of `bytes`. Returns the id of the content.
+    /// Registers one more response that is sending `bytes`. Returns the ID of the entry that holds them.
     fn add(&mut self, range: MemoryRange, bytes: Bytes) -> u64 {
         let now = Instant::now();
         if let Some(held) = self.contents.get_mut(&range) {
@@ -91,7 +97,8 @@ impl HeldContents {
         self.last_id
     }
 
-    /// Ends answers until the others fit, but not the new one.
+    /// Aborts responses that clients have not read yet, until their total size fits the memory budget. The response
+    /// whose bytes are at `new` is never aborted.
     fn make_room(&mut self, new: MemoryRange, now: Instant) {
         static LOGGED: LogLimit = LogLimit::new();
         while self.total_bytes > UNREAD_MAX {
@@ -116,12 +123,13 @@ impl HeldContents {
     }
 }
 
-/// The answer was ended to make room for others.
+/// The response was aborted because its client was not reading it, and other responses needed the memory.
 #[derive(Debug, thiserror::Error)]
 #[error("the client did not read its answer, and the memory was needed for others")]
 pub(super) struct EndedUnread;
 
-/// A large frame of an answer. It refers to the content, so that the content can be dropped while nothing polls the body.
+/// A large frame of a response. It does not own its bytes but looks them up in the budget, so that they can be freed
+/// even while hyper does not poll the body.
 pub(super) struct UnreadFrame {
     answers: UnreadAnswers,
     range: MemoryRange,
@@ -143,7 +151,8 @@ impl AsRef<[u8]> for Piece {
 }
 
 impl UnreadFrame {
-    /// Waits until the last piece is written. Otherwise pieces would gather in the connection's buffers, where they do not count.
+    /// Returns the next piece once the previous piece has been written. Otherwise pieces would pile up in the
+    /// connection's buffers, which the budget does not count.
     pub(super) fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, EndedUnread>> {
         if let Some(last_piece) = &mut self.last_piece {
             let _ = ready!(last_piece.poll_unpin(cx));

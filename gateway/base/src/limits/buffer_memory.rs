@@ -1,7 +1,7 @@
-//! Memory for data that is read completely before it is used: manifests, lists and tokens of upstreams, forms of
-//! clients. All of it shares one budget. Each group or client may use as much as is still free, and at most a quarter of the
-//! total. So an upstream that stalls its responses exhausts only the share of its own group. Answers that clients have not
-//! read yet have a budget of their own, in `server`.
+//! Memory for data that is read completely before it is used: manifests, lists and tokens of upstreams, and request
+//! bodies of clients. All of it shares one budget. Each group or client may use as much as is still free, and at most a
+//! quarter of the total. So an upstream that stalls its responses exhausts only the share of its own group. Responses
+//! that clients have not read yet have a separate budget, in `http_server`.
 
 use std::collections::HashMap;
 use std::mem::discriminant;
@@ -16,9 +16,10 @@ use crate::limits::concurrency::ConcurrencyLimits;
 
 /// Memory for all responses and requests that are being read.
 const BUFFERS_MAX: usize = 128 * 1024 * 1024;
-/// The part of it for the upstreams of one group, or for one client.
+/// The most buffer memory that the upstreams of one group, or one client, may use.
 const BUFFERS_OF_AN_OWNER_MAX: usize = 32 * 1024 * 1024;
-/// The part of it for the request bodies of all clients. The rest is always available for the responses of upstreams.
+/// The maximum memory for the request bodies of all unauthenticated clients together. The rest of the buffer memory
+/// stays available for the responses of upstreams.
 const BUFFERS_OF_BODIES_MAX: usize = 16 * 1024 * 1024;
 
 const PENDING_BODIES_MAX: usize = 1024;
@@ -27,9 +28,10 @@ const PENDING_BODIES_OF_AN_OWNER_MAX: usize = 64;
 /// The group or client whose share of the budget a buffer uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum BufferOwner {
-    /// For responses of the group's upstreams.
+    /// A group's share of the buffer memory. It is used for responses from the group's upstreams, and for the bodies of
+    /// its management API requests.
     Group(GroupId),
-    /// For request bodies of this client.
+    /// The share of the buffer memory for the request bodies of an unauthenticated client.
     Sender(ClientNetwork),
 }
 
@@ -37,9 +39,9 @@ pub enum BufferOwner {
 pub struct BufferBudget {
     /// Bytes in use, by owner.
     used: Mutex<HashMap<BufferOwner, usize>>,
-    /// Requests whose body did not arrive with their headers. Each keeps its headers in memory.
+    /// Limits authenticated requests that wait for their body. Each of them keeps its headers in memory.
     pending_bodies: ConcurrencyLimits<BufferOwner>,
-    /// The same for clients that have not signed in.
+    /// Limits the requests of unauthenticated clients that wait for their body.
     pending_forms: ConcurrencyLimits<BufferOwner>,
 }
 
@@ -50,7 +52,7 @@ impl Default for BufferBudget {
     }
 }
 
-/// A buffer that grows within the budget. Its memory is returned to the budget when it is dropped or converted.
+/// A byte buffer whose capacity counts against a shared memory budget, until it is dropped or converted to `Bytes`.
 #[derive(Debug)]
 pub struct Buffer {
     buffers: Arc<BufferBudget>,
@@ -100,7 +102,7 @@ impl Buffer {
         Self { buffers: Arc::clone(buffers), owner, bytes: Vec::new() }
     }
 
-    /// The limit on requests that wait for the rest of their body, and the owner to count them for.
+    /// Returns the limit on concurrent requests that are waiting for their body, and this buffer's key in that limit.
     pub fn pending(&self) -> (ConcurrencyLimits<BufferOwner>, BufferOwner) {
         match self.owner {
             BufferOwner::Group(_) => (self.buffers.pending_bodies.clone(), self.owner),
@@ -138,7 +140,7 @@ impl Buffer {
     pub fn into_bytes(mut self) -> Bytes {
         let taken = self.bytes.capacity();
         let mut bytes = std::mem::take(&mut self.bytes);
-        // They may stay in a cache, which counts their length.
+        // The bytes may stay in a cache that counts only their length, so spare capacity is freed.
         bytes.shrink_to_fit();
         self.buffers.release(self.owner, taken);
         bytes.into()

@@ -1,8 +1,9 @@
-//! Concurrency limits that are shared fairly between upstreams, groups or clients.
+//! Concurrency limits that are shared fairly between keys, such as upstreams, groups or clients. A slot is the
+//! equivalent of a semaphore permit.
 //!
-//! Each key may hold twice as many slots as are free. So a key that keeps all of its slots leaves a third of the
-//! total to the others, two such keys leave a fifth, and a new key always finds some. Released slots go to the
-//! waiting keys in turn.
+//! Each key may hold twice as many slots as are free. So a key that keeps all of its slots leaves a third of the total
+//! to the others, two such keys leave a fifth, and a new key always finds some. Released slots go to the waiting keys
+//! in turn.
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
@@ -17,7 +18,8 @@ use roadstead_proto::configuration::registry::{GroupId, RegistryId};
 use roadstead_proto::configuration::upstream::SourceId;
 use tokio::sync::{oneshot, watch};
 
-/// A client in limits. Machines behind one address count separately if they sign in with different tokens.
+/// Identifies a client for concurrency limits. Machines behind one address count separately if they sign in with
+/// different tokens.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ClientKey {
     /// Work that no client waits for.
@@ -33,9 +35,10 @@ pub enum ClientKey {
 pub struct Requester {
     pub group: GroupId,
     pub client: ClientKey,
-    /// The registry whose traffic the work counts for. It has no effect on limits.
+    /// The virtual registry to which the statistics attribute this work. It has no effect on limits.
     pub registry: Option<RegistryId>,
-    /// The slots of its request. Work for the request may go on after the client has disconnected, and keeps them.
+    /// The client request's shares of the concurrency limits. Work that continues after the client has disconnected
+    /// still holds them.
     pub slots: Option<RequestSlots>,
 }
 
@@ -54,23 +57,26 @@ impl Hash for Requester {
 }
 
 impl Requester {
-    /// Work for a group that no client waits for.
+    /// Creates the requester for background work of `group`, which no client is waiting for.
     pub fn background(group: GroupId) -> Self {
         Self { group, client: ClientKey::Background, registry: None, slots: None }
     }
 
-    /// The same client without its slots: for a queue, which may keep it for longer than the request.
+    /// Returns a copy that holds no concurrency slots, for use as the key of a queue. A queue may keep its key after
+    /// the request has ended, and the slots must be free by then.
     pub fn key(&self) -> Self {
         Self { slots: None, ..self.clone() }
     }
 }
 
-/// The clients that wait for the same work. It begins when the first of them gets a slot, so that a client with many
-/// requests does not delay others that request the same content.
+/// The clients that wait for one shared piece of work, such as a download. The work begins as soon as the concurrency
+/// limit admits any one of them. So a client with many queued requests does not delay others that need the same
+/// content.
 #[derive(Debug, Clone)]
 pub struct Requesters(Arc<watch::Sender<Vec<Requester>>>);
 
-/// Most clients that take turns for the same work. One of so many soon gets a slot.
+/// The maximum number of clients that queue at the concurrency limit on behalf of one shared piece of work. More are
+/// not needed, because one of so many is soon admitted.
 const REQUESTERS_MAX: usize = 64;
 
 impl Requesters {
@@ -78,14 +84,9 @@ impl Requesters {
         Self(Arc::new(watch::Sender::new(vec![first])))
     }
 
-    /// The client that began the work, without its slots.
+    /// The client that started the work. The returned copy holds no concurrency slots.
     pub fn initiator(&self) -> Requester {
         self.0.borrow()[0].key()
-    }
-
-    /// The group of each client.
-    pub fn groups(&self) -> Vec<GroupId> {
-        self.0.borrow().iter().map(|requester| requester.group).collect()
     }
 
     pub fn add(&self, requester: &Requester) {
@@ -98,7 +99,8 @@ impl Requesters {
         });
     }
 
-    /// Waits for the first slot that one of the clients gets. Clients may be added meanwhile.
+    /// Calls `take` for each waiting client to acquire a concurrency slot, and returns the first slot that is granted.
+    /// Clients that are added during the wait take part too.
     pub async fn first<P, F: Future<Output = P>>(&self, take: impl Fn(Requester) -> F) -> P {
         let mut requesters = self.0.subscribe();
         let mut queued = 0;
@@ -123,16 +125,17 @@ struct Limits<K> {
     taken: usize,
     max_per_key: usize,
     running: HashMap<K, usize>,
-    /// In the order in which the keys get the next slots.
+    /// The waiters of each key. The keys are in the order in which they will be served.
     waiting: VecDeque<(K, VecDeque<oneshot::Sender<()>>)>,
 }
 
-/// A slot to run. Dropping it lets the next waiter run.
+/// One unit of a concurrency limit. Dropping it lets the next waiter run.
 pub struct Slot {
     _held: Box<dyn Send + Sync>,
 }
 
-/// The slots of a client's request. They are in the extensions of its response, whose body holds them until it ends.
+/// The concurrency slots that a client's request holds. They are passed in the extensions of the response, and released
+/// when the response body ends.
 pub type RequestSlots = Arc<[Slot]>;
 
 impl fmt::Debug for Slot {
@@ -208,7 +211,7 @@ impl<K: Clone + Eq + Hash> Limits<K> {
         while self.grant_next() {}
     }
 
-    /// Grants one slot to the first key in the queue that may have it. Returns whether there was one.
+    /// Grants a slot to the first waiting key that is below its limit. Returns whether a slot was granted.
     fn grant_next(&mut self) -> bool {
         for _ in 0..self.waiting.len() {
             let Some((key, mut queue)) = self.waiting.pop_front() else { return false };
@@ -239,7 +242,7 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> ConcurrencyLimits<K> {
         Self(Arc::new(Mutex::new(limits)))
     }
 
-    /// Changes the number of slots. If more are in use, they stay valid.
+    /// Changes the total number of slots. Slots in use stay valid, even if they exceed the new total.
     pub fn resize(&self, total: usize) {
         let mut limits = self.lock();
         limits.total = total;
@@ -251,7 +254,8 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> ConcurrencyLimits<K> {
         !self.lock().waiting.is_empty()
     }
 
-    /// Whether a clone exists. Each slot has one.
+    /// Whether another clone of this limit exists. That is the case while any slot is held, because each slot has a
+    /// clone.
     fn is_shared(&self) -> bool {
         Arc::strong_count(&self.0) > 1
     }
@@ -296,29 +300,32 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> ConcurrencyLimits<K> {
     }
 }
 
-/// Limits work for upstreams, fairly between groups, between the sources of each group, and between the clients of each
-/// source. A source that stalls blocks neither other groups nor the other sources of its group.
+/// Limits concurrent upstream requests, fairly between groups, between the sources of each group, and between the
+/// clients of each source. A source is an account at an upstream registry. A source that stalls blocks neither other
+/// groups nor the other sources of its group.
 #[derive(Debug)]
 pub struct SourceLimits {
     per_group: usize,
     of_a_client: usize,
     groups: ConcurrencyLimits<GroupId>,
-    /// Bounded by the number of groups.
+    /// The limits within each group. Entries are never removed, which is harmless because there is only one per group.
     shares: Mutex<HashMap<GroupId, GroupShares>>,
-    /// The limits of the sources in use.
+    /// The per-client limits for each group and upstream account that is in use.
     clients: Mutex<HashMap<(GroupId, SourceId), ConcurrencyLimits<ClientKey>>>,
 }
 
 /// How the slots of a group are shared.
 #[derive(Debug, Clone)]
 struct GroupShares {
-    /// One client leaves a third to the others, over all sources.
+    /// Limits each client to two thirds of the group's concurrent upstream requests, summed over all upstreams.
     clients: ConcurrencyLimits<ClientKey>,
-    /// What a client waits for at one source does not keep it from another.
+    /// Shares the group's concurrent requests between pairs of client and upstream account, so that a client's requests
+    /// to a slow upstream do not block its requests to another one.
     sources: ConcurrencyLimits<(ClientKey, SourceId)>,
 }
 
-/// Slots of a client at a source, in its group, and of the group.
+/// The permission to send one upstream request. It holds a slot in each concurrency limit that applies: the client's
+/// limit at that upstream, the client's limits within its group, and the group's limit.
 #[derive(Debug)]
 pub struct SourceSlot {
     _of_client: Slot,
@@ -327,8 +334,8 @@ pub struct SourceSlot {
 }
 
 impl SourceLimits {
-    /// Allows `total` slots in total, and at most `per_group` for one group. One client gets at most `of_a_client` for a
-    /// source, and all its clients together half as many again.
+    /// Allows `total` concurrent requests overall, and at most `per_group` for one group. For each upstream account,
+    /// one client may have `of_a_client` requests, and all clients of a group together 1.5 times as many.
     pub fn new(total: usize, per_group: usize, of_a_client: usize) -> Self {
         let groups = ConcurrencyLimits::new(total, per_group);
         Self { per_group, of_a_client, groups, shares: Mutex::default(), clients: Mutex::default() }
@@ -354,13 +361,14 @@ impl SourceLimits {
             };
             self.shares.lock().entry(group).or_insert_with(new).clone()
         };
-        // From the narrowest limit to the widest: requests that wait for a stalled source hold no slot of the group.
+        // The limits are acquired from the narrowest to the widest. Requests that queue for a stalled upstream
+        // therefore do not use up the limit of the whole group.
         let of_client = clients.take(&client).await;
         let in_group = [shares.clients.take(&client).await, shares.sources.take(&(client, source.clone())).await];
         SourceSlot { _of_client: of_client, _in_group: in_group, _of_group: self.groups.take(&group).await }
     }
 
-    /// Whether requests of a group to a source wait for a slot.
+    /// Whether any request of `group` is waiting for the concurrency limit of the upstream account `source`.
     pub fn has_queue(&self, group: GroupId, source: &SourceId) -> bool {
         self.clients.lock().get(&(group, source.clone())).is_some_and(ConcurrencyLimits::has_queue)
     }

@@ -18,7 +18,7 @@ use crate::memory::hasher::SeededHasher;
 
 #[derive(Clone)]
 struct StoredEntry {
-    /// A pair `(K, V)`.
+    /// The key and the value, as a type-erased `(K, V)`.
     entry: Arc<dyn Any + Send + Sync>,
     weight: u32,
 }
@@ -35,7 +35,7 @@ impl Weighter<u64, StoredEntry> for ByWeight {
 type Entries = quick_cache::sync::Cache<u64, StoredEntry, ByWeight, SeededHasher>;
 type Weigh<K, V> = dyn Fn(&K, &V) -> u32 + Send + Sync;
 
-/// Clones share their entries.
+/// A bounded in-memory cache. Clones share their entries.
 pub struct Cache<K, V> {
     stored: Arc<Entries>,
     hasher: SeededHasher,
@@ -48,7 +48,7 @@ impl<K, V> Clone for Cache<K, V> {
     }
 }
 
-/// Each shard has its own lock and an equal part of the capacity.
+/// Creates the underlying cache. Each of its shards has its own lock and an equal part of the capacity.
 fn empty(capacity: u64, shards: usize) -> Arc<Entries> {
     let options = OptionsBuilder::new().shards(shards).weight_capacity(capacity).build();
     let options = options.expect("the options have a capacity");
@@ -175,7 +175,9 @@ mod tests {
     #[test]
     fn weights_add_up_to_the_capacity_at_most() {
         let cache = Cache::weighed(100, |_: &u32, weight: &u32| *weight);
-        (0..50).for_each(|key| cache.insert(key, 10));
+        for key in 0..50 {
+            cache.insert(key, 10);
+        }
         assert!(cache.count() <= 10);
     }
 
@@ -183,9 +185,15 @@ mod tests {
     fn many_keys_that_are_used_once_do_not_displace_those_in_use() {
         let cache = Cache::new(10_000);
         let in_use = 0..1000;
-        in_use.clone().for_each(|key| cache.insert(key, ()));
-        in_use.clone().for_each(|key| assert_eq!(cache.get(&key), Some(())));
-        (1000..1_000_000).for_each(|key| cache.insert(key, ()));
+        for key in in_use.clone() {
+            cache.insert(key, ());
+        }
+        for key in in_use.clone() {
+            assert_eq!(cache.get(&key), Some(()));
+        }
+        for key in 1000..1_000_000 {
+            cache.insert(key, ());
+        }
         let kept = in_use.filter(|key| cache.contains_key(key)).count();
         assert!(kept > 900, "{kept}");
     }

@@ -1,4 +1,5 @@
-//! Remembers answers for a while: "not here", faults, challenges, tokens, lists, rate budgets, pauses.
+//! A cache whose entries expire. It holds results of upstream requests, such as misses, faults, challenges, tokens and
+//! lists.
 
 use std::hash::Hash;
 use std::sync::Arc;
@@ -9,7 +10,8 @@ use roadstead_proto::time::Monotonic;
 
 use crate::memory::bounded_cache::Cache;
 
-/// An answer and how long it counts. The time begins when the upstream gave the answer, and reading does not renew it.
+/// An upstream's answer and how long it is valid. The validity starts when the upstream gave the answer, and reading
+/// the answer does not extend it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timed<V> {
     pub answer: V,
@@ -26,7 +28,8 @@ impl<V> Timed<V> {
         now < self.until()
     }
 
-    /// Ends the answer if the contrary was observed after it.
+    /// Expires this cached answer if it was received before `observed_at`. That is the time at which the caller learnt
+    /// something that contradicts it.
     pub fn disprove(&mut self, observed_at: Monotonic) {
         if self.at < observed_at {
             self.validity = Duration::ZERO;
@@ -34,7 +37,8 @@ impl<V> Timed<V> {
     }
 }
 
-/// [`Timed`] answers by key. Only the code that sends the request may insert its answer.
+/// A cache of upstream answers that expire. An answer's lifetime starts when it is inserted, so only the code that has
+/// just received it from the upstream may insert it.
 pub struct Remembered<K, V> {
     answers: Cache<K, Timed<V>>,
     clock: Arc<dyn Clock>,
@@ -70,12 +74,12 @@ where
         self.answers.insert(key, Timed { answer, at: self.clock.monotonic(), validity });
     }
 
-    /// The answer, until its time is over.
+    /// Returns the answer unless it has expired.
     pub fn get(&self, key: &K) -> Option<V> {
         self.last(key).filter(|timed| timed.is_valid(self.clock.monotonic())).map(|timed| timed.answer)
     }
 
-    /// The last answer, even if its time is over.
+    /// Returns the last answer, even if it has expired.
     pub fn last(&self, key: &K) -> Option<Timed<V>> {
         self.answers.get(key)
     }
@@ -86,7 +90,9 @@ where
 
     /// Removes the answers whose keys match.
     pub fn remove_if(&self, matches: impl Fn(&K) -> bool) {
-        self.answers.iter().filter(|entry| matches(&entry.0)).for_each(|entry| self.remove(&entry.0));
+        for entry in self.answers.iter().filter(|entry| matches(&entry.0)) {
+            self.remove(&entry.0);
+        }
     }
 
     pub fn clear(&self) {

@@ -1,32 +1,29 @@
-//! The metrics of a gateway, with their names, units and help texts. A component gets the one group that it writes.
+//! The instruments for metrics. Each crate declares its own metrics with them, as one table in its `metrics.rs`.
 //!
-//! They are OpenTelemetry instruments; the Prometheus exporter adds `_total` to counters. Names are stable, and a test compares them
-//! with `docs/reference/metrics.md`.
+//! The Prometheus exporter adds `_total` to the names of counters. Names are stable, and a test compares them with
+//! `docs/reference/metrics.md`.
 
-mod audit;
-mod cluster;
-mod counters;
-mod downloads;
-pub mod load;
-mod prefetches;
-mod pulls;
-mod regions;
-mod registries;
-mod series;
-mod space;
-mod stories;
-mod tags;
-mod upstreams;
+pub mod by_object;
+mod instruments;
 
-pub use self::audit::AuditMetrics;
-pub use self::cluster::ClusterMetrics;
-pub use self::counters::GaugeGuard;
-pub use self::downloads::DownloadMetrics;
-pub use self::prefetches::PrefetchMetrics;
-pub use self::pulls::PullMetrics;
-pub use self::regions::RegionMetrics;
-pub use self::registries::RegistryMetrics;
-pub use self::space::SpaceMetrics;
-pub use self::stories::StoryMetrics;
-pub use self::tags::TagMetrics;
-pub use self::upstreams::UpstreamMetrics;
+pub use instruments::{Counter, CounterBy, Gauge, Running, RunningGuard};
+pub use opentelemetry::KeyValue;
+pub use opentelemetry::metrics::Meter;
+
+/// Defines a struct of metrics with a constructor `new(&Meter)`. A row is `field: Instrument(arguments of its constructor),`.
+#[macro_export]
+macro_rules! metrics_table {
+    ($name:ident { $($field:ident: $instrument:ident($($argument:expr),* $(,)?),)* }) => {
+        /// A set of metrics. Clones share their values.
+        #[derive(Debug, Clone)]
+        pub struct $name {
+            $(pub $field: $crate::metrics::$instrument,)*
+        }
+
+        impl $name {
+            pub fn new(meter: &$crate::metrics::Meter) -> Self {
+                Self { $($field: $crate::metrics::$instrument::new(meter, $($argument),*),)* }
+            }
+        }
+    };
+}

@@ -1,19 +1,20 @@
 //! Parses manifests: their type and their children. Pure functions that never change the bytes.
 
-use std::fmt;
-
 use roadstead_proto::cache::entry::{ContentKind, Descriptor};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::media_type::{self, MediaType};
-use serde::de::{IgnoredAny, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
-/// Most descriptors of a manifest in the metadata. Images have at most 127 layers, and the largest indexes and artifacts some
-/// hundred entries.
+use crate::bounded_list::BoundedList;
+
+/// The maximum number of a manifest's descriptors that the metadata store records. Images have at most 127 layers, and
+/// the largest indexes and artifacts have a few hundred entries.
 const DESCRIPTORS_PER_MANIFEST: usize = 1000;
 
-/// Most descriptors that are read of one manifest. A 4 MiB manifest could name 40,000.
+/// The maximum number of descriptors that are parsed from one list in a manifest. A 4 MiB manifest could contain
+/// 40,000.
 const MANIFEST_DESCRIPTORS_MAX: usize = 4096;
 
 /// The fields of OCI and Docker manifests and indexes that the cache needs. Lists may be `null`, since Go writes empty
@@ -34,38 +35,8 @@ struct ManifestOutline<'a> {
     subject: Option<IgnoredAny>,
 }
 
-/// The first elements of a list, unparsed. So an invalid element does not hide the others, and 4 MiB of `0,` does not
-/// become two million values.
-#[derive(Default)]
-struct JsonList<'a>(Vec<&'a RawValue>);
-
-impl<'de: 'a, 'a> Deserialize<'de> for JsonList<'a> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_seq(Listing).map(Self)
-    }
-}
-
-struct Listing;
-
-impl<'de> Visitor<'de> for Listing {
-    type Value = Vec<&'de RawValue>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a list")
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
-        let mut members = Vec::new();
-        while members.len() < MANIFEST_DESCRIPTORS_MAX {
-            match list.next_element()? {
-                Some(member) => members.push(member),
-                None => return Ok(members),
-            }
-        }
-        while list.next_element::<IgnoredAny>()?.is_some() {}
-        Ok(members)
-    }
-}
+/// The elements are left unparsed, so that one invalid element does not make the others unreadable.
+type JsonList<'a> = BoundedList<&'a RawValue, MANIFEST_DESCRIPTORS_MAX>;
 
 #[derive(Deserialize)]
 struct ChildDescriptor {
@@ -82,8 +53,8 @@ fn descriptor(text: &RawValue, kind: ContentKind) -> Option<Descriptor> {
     Some(Descriptor { digest, size: child.size, media_type, kind })
 }
 
-/// The children that a manifest names, as they are recorded: at most [`DESCRIPTORS_PER_MANIFEST`]. Invalid ones are
-/// skipped. Others can be pulled too, but it is not known which upstream names them.
+/// The descriptors of a manifest that the metadata records: the valid ones, and at most [`DESCRIPTORS_PER_MANIFEST`].
+/// Children beyond that limit can still be pulled, but the metadata does not record which upstream refers to them.
 pub fn children(bytes: &[u8]) -> Vec<Descriptor> {
     let Ok(outline) = serde_json::from_slice::<ManifestOutline<'_>>(bytes) else { return Vec::new() };
     let manifests =
@@ -97,8 +68,8 @@ pub fn children(bytes: &[u8]) -> Vec<Descriptor> {
     manifests.chain(blobs).flatten().take(DESCRIPTORS_PER_MANIFEST).collect()
 }
 
-/// The blobs that clients pull from the registry to get an image or artifact: not those that have another location. Some clients
-/// also pull those that are embedded in the manifest.
+/// The blobs that clients download from the registry for an image or artifact. Foreign layers (with `urls`) are left
+/// out. Blobs whose data is embedded in the manifest are included, because some clients download them anyway.
 pub fn remote_blobs(bytes: &[u8]) -> Vec<Descriptor> {
     #[derive(Deserialize)]
     struct Source {
@@ -145,11 +116,11 @@ pub fn index_entries(bytes: &[u8]) -> Vec<IndexEntry> {
     outline.manifests.unwrap_or_default().0.into_iter().filter_map(entry).collect()
 }
 
-/// The starts of the media types of layers that say something about another image: attestations, and cosign's signatures.
+/// Prefixes of the media types of layers that describe another image: attestations, and cosign's signatures.
 const STATEMENT_TYPES: [&str; 3] = ["application/vnd.in-toto", "application/vnd.dsse.", "application/vnd.dev.cosign."];
 
-/// Whether a manifest is that of an image or another artifact, such as a chart. An index is not, and neither is a signature,
-/// attestation or other referrer: clients download those in addition to an image.
+/// Whether the manifest describes a single image or another artifact, such as a Helm chart. False for an index, and for
+/// signatures, attestations and other referrers, which clients download in addition to an image.
 pub fn is_image(bytes: &[u8]) -> bool {
     let outline: ManifestOutline<'_> = serde_json::from_slice(bytes).unwrap_or_default();
     let first_layer = outline.layers.and_then(|layers| descriptor(layers.0.first()?, ContentKind::Blob));
@@ -158,55 +129,52 @@ pub fn is_image(bytes: &[u8]) -> bool {
     outline.manifests.is_none() && outline.subject.is_none() && !is_statement
 }
 
-/// Whether the bytes look like a manifest or index of any type: a JSON object with a version, a media type or one of
-/// the known lists. An error response from a proxy is a JSON object too.
-pub fn is_document(bytes: &[u8]) -> bool {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct Shape {
-        schema_version: Option<IgnoredAny>,
-        media_type: Option<IgnoredAny>,
-        config: Option<IgnoredAny>,
-        layers: Option<IgnoredAny>,
-        manifests: Option<IgnoredAny>,
-        fs_layers: Option<IgnoredAny>,
-        blobs: Option<IgnoredAny>,
+/// Records which of the typical manifest fields are present in a JSON object, whatever their values are.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Shape<'a> {
+    #[serde(borrow)]
+    schema_version: Option<&'a RawValue>,
+    media_type: Option<IgnoredAny>,
+    config: Option<IgnoredAny>,
+    layers: Option<IgnoredAny>,
+    manifests: Option<IgnoredAny>,
+    fs_layers: Option<IgnoredAny>,
+    blobs: Option<IgnoredAny>,
+    signatures: Option<IgnoredAny>,
+}
+
+impl<'a> Shape<'a> {
+    fn of(bytes: &'a [u8]) -> Option<Self> {
+        // The check for `{` is needed because serde would also deserialise the struct from a JSON array.
+        serde_json::from_slice(bytes).ok().filter(|_| bytes.trim_ascii_start().starts_with(b"{"))
     }
-    bytes.trim_ascii_start().starts_with(b"{")
-        && serde_json::from_slice::<Shape>(bytes).is_ok_and(|shape| {
-            let Shape { schema_version, media_type, config, layers, manifests, fs_layers, blobs } = shape;
-            [schema_version, media_type, config, layers, manifests, fs_layers, blobs].iter().any(Option::is_some)
-        })
+
+    fn version(&self) -> Option<u64> {
+        self.schema_version?.get().parse().ok()
+    }
+
+    fn has_list(&self) -> bool {
+        [self.layers, self.manifests, self.fs_layers, self.blobs].iter().any(Option::is_some)
+    }
+}
+
+/// Whether the bytes look like a manifest or index of any type. They must be a JSON object with a schema version, a
+/// media type, a config or a list such as `layers`. Valid JSON alone is not enough, because proxies send JSON errors.
+pub fn is_document(bytes: &[u8]) -> bool {
+    Shape::of(bytes).is_some_and(|shape| {
+        shape.schema_version.is_some() || shape.media_type.is_some() || shape.config.is_some() || shape.has_list()
+    })
 }
 
 /// Whether a blob is a manifest or index. An image configuration is a JSON object too, but has no schema version.
 pub fn is_manifest(blob: &[u8]) -> bool {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct Shape {
-        #[serde(rename = "schemaVersion")]
-        _schema_version: u64,
-        layers: Option<IgnoredAny>,
-        manifests: Option<IgnoredAny>,
-        fs_layers: Option<IgnoredAny>,
-        blobs: Option<IgnoredAny>,
-    }
-    blob.trim_ascii_start().starts_with(b"{")
-        && serde_json::from_slice::<Shape>(blob).is_ok_and(|Shape { layers, manifests, fs_layers, blobs, .. }| {
-            [layers, manifests, fs_layers, blobs].iter().any(Option::is_some)
-        })
+    Shape::of(blob).is_some_and(|shape| shape.version().is_some() && shape.has_list())
 }
 
 /// Whether the bytes are a signed manifest of Docker's schema 1, which contains its own `signatures`.
 pub fn is_signed_schema_1(bytes: &[u8]) -> bool {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct Signed {
-        schema_version: u64,
-        #[serde(rename = "signatures")]
-        _signatures: IgnoredAny,
-    }
-    serde_json::from_slice::<Signed>(bytes).is_ok_and(|signed| signed.schema_version == 1)
+    Shape::of(bytes).is_some_and(|shape| shape.version() == Some(1) && shape.signatures.is_some())
 }
 
 /// The media type of a manifest that an upstream sent without one: as stated in the manifest, otherwise derived from

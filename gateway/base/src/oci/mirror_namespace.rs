@@ -6,9 +6,10 @@ use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::namespace::Namespace;
 
-/// Maps namespaces to the upstreams of a registry that serve them. An upstream that *stands for* the namespace comes before one
-/// with this *name*, and that before one with this *address*; among equals, the first in lookup order wins. Upstreams of other groups
-/// come after all of these, in lookup order, and their names do not count. They are given as [`Upstream::used_by`] returns them.
+/// Maps each namespace (a registry host such as `docker.io`) to the upstream that serves it. An upstream of `group`
+/// matches by its setting `stands_for`, else by its name, else by the host of its URL. Ties go to the first in lookup
+/// order. Upstreams of other groups come last, in lookup order, and are never matched by name. The caller must convert
+/// these with [`Upstream::used_by`] first.
 pub fn by_namespace<'a>(
     group: GroupId,
     upstreams: impl Iterator<Item = &'a Upstream> + Clone,

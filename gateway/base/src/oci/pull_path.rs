@@ -16,27 +16,28 @@ use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::image::namespace::Namespace;
 
-/// Stands for a prefix that does not exist, so that its requests are answered like those for a registry of another group.
+/// The registry ID that stands for an unknown path prefix. No registry has this ID, so the client gets the same
+/// response as for a registry that it may not see.
 pub const NO_REGISTRY: RegistryId = RegistryId(u64::MAX);
 
 /// The text is not a valid registry id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NoRegistryId;
 
-/// A repository in a virtual registry, or without one, in the registry that the gateway serves to mirrors.
+/// A repository and its virtual registry. Without a registry, the gateway's default registry for mirrors is meant.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct RepositoryAddress {
     pub registry: Option<RegistryId>,
     pub repository: RepositoryName,
 }
 
-/// The path before `/v2/` and before the token endpoint: empty, or that of a virtual registry. Engines that use a
-/// virtual registry as a mirror see it as an API of its own.
+/// The part of a URL path before `/v2/` or the token endpoint. It is either empty or selects a virtual registry, as in
+/// `/virtual_registries/container/7`. Container engines send such paths if the registry is configured as their mirror.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ApiBase(pub Option<RegistryId>);
 
 impl ApiBase {
-    /// Splits a path into its base and the rest.
+    /// Splits a URL path into the leading part that selects a virtual registry, if it has one, and the rest.
     pub fn split(path: &str) -> (Self, &str) {
         let registry = path.strip_prefix('/').and_then(|path| path.strip_prefix(BY_NUMBER)).and_then(|below| {
             let (registry, rest) = below.split_at(below.find('/')?);
@@ -55,7 +56,7 @@ impl fmt::Display for ApiBase {
     }
 }
 
-/// The registries by their prefixes, current and former ones. A registry may have been deleted.
+/// The virtual registries by their current and former path prefixes. An entry may refer to a deleted registry.
 #[derive(Debug, Default)]
 pub struct Prefixes(pub HashMap<Prefix, RegistryId>);
 
@@ -64,11 +65,13 @@ impl Prefixes {
         self.0.get(prefix).copied()
     }
 
-    /// Splits off the prefix that a name begins with. `mirrored` is the `ns` of a request that may be meant for the mirror at `/v2/`:
-    /// its name counts as having a prefix only if it cannot be one of that host.
+    /// Splits a name such as `ci/library/alpine` into the virtual registry with the prefix `ci` and the repository.
+    /// `None` if the first segment is not a prefix. `mirrored` is the `ns` parameter of a request to a mirror. If it is
+    /// set, the first segment counts as a prefix only if the whole name cannot be a repository at that host.
     pub fn split(&self, name: &RepositoryName, mirrored: Option<&Namespace>) -> Option<RepositoryAddress> {
         let (prefix, rest) = name.as_str().split_once('/')?;
-        // Names at Docker Hub have two segments.
+        // The first segment is certainly a registry prefix in two cases. The name has three or more segments although
+        // Docker Hub's repositories have two, or the second segment is the host itself.
         let is_unmistakable = |host: &Namespace| {
             rest.split_once('/').is_some_and(|(next, _)| host.is_docker_hub() || next == host.as_str())
         };
@@ -76,7 +79,8 @@ impl Prefixes {
         Some(RepositoryAddress { registry: Some(registry), repository: rest.parse().ok()? })
     }
 
-    /// An address without a registry, with that of its prefix if it has one.
+    /// If `address` has no registry and its repository name begins with a registry's prefix, selects that registry and
+    /// removes the prefix. Other addresses are returned unchanged.
     pub fn locate(&self, address: &RepositoryAddress) -> RepositoryAddress {
         let by_prefix = address.registry.is_none().then(|| self.split(&address.repository, None));
         by_prefix.flatten().unwrap_or_else(|| address.clone())
@@ -90,7 +94,7 @@ pub fn split(path: &str) -> Result<(Option<RegistryId>, &str), NoRegistryId> {
     Ok((Some(registry_id(registry)?), rest))
 }
 
-/// Accepts one spelling per registry: no sign and no leading zero.
+/// Parses a registry ID. A sign or a leading zero is refused, so that each ID has only one spelling.
 fn registry_id(text: &str) -> Result<RegistryId, NoRegistryId> {
     let digits = !text.starts_with('0') && text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|_| digits).ok_or(NoRegistryId)

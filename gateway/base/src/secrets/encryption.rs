@@ -20,7 +20,7 @@ pub enum Purpose {
     SigningKey,
     /// The session cookie of the web interface.
     Session,
-    /// The cookie of a browser that is on its way to an identity provider and back.
+    /// The cookie that holds the state of an OpenID Connect sign-in while the browser is at the identity provider.
     SignInAttempt,
     /// The code in a link that signs in to the web interface.
     SignInLink,
@@ -55,7 +55,7 @@ impl std::fmt::Display for KeyId {
 /// The keys that encrypt and decrypt secrets.
 pub struct Keyring {
     current: SealingKey,
-    /// Only for secrets that were encrypted before a key rotation.
+    /// Former keys. They only decrypt secrets that were encrypted before a key rotation.
     previous: Vec<SealingKey>,
 }
 
@@ -83,7 +83,7 @@ pub enum SealError {
     Random,
 }
 
-/// A key for one purpose, so that no use weakens another.
+/// Derives a separate key for each purpose, so that one use of the secret key cannot weaken another.
 fn derive(key: &[u8; 32], purpose: &str) -> [u8; 32] {
     let derived = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), purpose.as_bytes());
     derived.as_ref().try_into().expect("an HMAC-SHA256 has 32 bytes")
@@ -123,13 +123,17 @@ impl Keyring {
         Ok(Self { current, previous: keys.collect::<Result<_, _>>()? })
     }
 
-    /// The content of a key file.
-    pub fn to_hex(&self) -> Secret {
-        let keys = std::iter::once(&self.current).chain(&self.previous);
-        Secret::new(keys.map(|key| encode_hex(&key.bytes)).collect::<Vec<_>>().join("\n"))
+    fn keys(&self) -> impl Iterator<Item = &SealingKey> {
+        std::iter::once(&self.current).chain(&self.previous)
     }
 
-    /// The names of the cluster that uses these keys, one for each key. They reveal nothing about the keys.
+    /// Formats the keys for a key file: in hexadecimal, one per line.
+    pub fn to_hex(&self) -> Secret {
+        Secret::new(self.keys().map(|key| encode_hex(&key.bytes)).collect::<Vec<_>>().join("\n"))
+    }
+
+    /// The names of this cluster in the `CDN-Loop` header, one derived from each key. They reveal nothing about the
+    /// keys.
     pub fn cluster_names(&self) -> ClusterNames {
         let name = |id: [u8; 32]| format!("{CLUSTER_NAME_PREFIX}{}", encode_hex(&id[..8]));
         ClusterNames::new(self.derived("roadstead cluster name v1").into_iter().map(name).collect())
@@ -137,8 +141,7 @@ impl Keyring {
 
     /// Whether the text is one of the keys.
     pub fn has_key(&self, text: &str) -> bool {
-        let mut ids = std::iter::once(&self.current).chain(&self.previous).map(|key| key.id);
-        Self::from_hex(text).is_ok_and(|other| ids.any(|id| id == other.current.id))
+        Self::from_hex(text).is_ok_and(|other| self.keys().any(|key| key.id == other.current.id))
     }
 
     /// The id of the key that encrypts.
@@ -146,9 +149,10 @@ impl Keyring {
         self.current.id
     }
 
-    /// Keys that are derived for one purpose: that of the current key, then those from before a key rotation.
+    /// Derives one key for `purpose` from each key of the keyring: first from the current key, then from the former
+    /// ones.
     pub fn derived(&self, purpose: &str) -> Vec<[u8; 32]> {
-        std::iter::once(&self.current).chain(&self.previous).map(|key| derive(&key.bytes, purpose)).collect()
+        self.keys().map(|key| derive(&key.bytes, purpose)).collect()
     }
 
     /// Encrypts a secret.
@@ -162,7 +166,8 @@ impl Keyring {
         Ok(Secret::new(std::str::from_utf8(&plain).map_err(|_| SealError::Damaged)?))
     }
 
-    /// Encrypts the content of an object: the id of the key, the nonce, and the ciphertext. It cannot be decrypted under another name.
+    /// Encrypts the content of an object for the object store. The result consists of the key's id, the nonce and the
+    /// ciphertext. `name` is authenticated too, so decryption fails under any other name.
     pub fn seal_object(&self, name: &str, content: Vec<u8>) -> Result<Vec<u8>, SealError> {
         let SealedSecret { key_id, nonce, ciphertext } = self.seal_bytes(&object_purpose(name), content)?;
         Ok([&key_id[..], &nonce, &ciphertext].concat())
@@ -189,8 +194,7 @@ impl Keyring {
     }
 
     fn open_bytes(&self, purpose: &[u8], sealed: SealedSecret) -> Result<Zeroizing<Vec<u8>>, SealError> {
-        let mut keys = std::iter::once(&self.current).chain(&self.previous);
-        let key = keys.find(|key| key.id.0 == sealed.key_id).ok_or(SealError::OtherKey)?;
+        let key = self.keys().find(|key| key.id.0 == sealed.key_id).ok_or(SealError::OtherKey)?;
         let mut bytes = Zeroizing::new(sealed.ciphertext);
         let nonce = Nonce::assume_unique_for_key(sealed.nonce);
         let length =
@@ -210,14 +214,14 @@ impl Keyring {
         })
     }
 
-    /// The identity of a user name and password under the key that encrypts.
+    /// A keyed hash of a user name and password, computed with the current key.
     pub fn credential_id(&self, username: &str, password: &Secret) -> CredentialId {
         self.current.credential_id(username, password)
     }
 }
 
 impl SealingKey {
-    /// The identity of a user name and password. It shows whether two pairs are equal, and nothing else.
+    /// A keyed hash of a user name and password. It shows whether two pairs are equal, and nothing else.
     fn credential_id(&self, username: &str, password: &Secret) -> CredentialId {
         let mut context = hmac::Context::with_key(&self.identity);
         context.update(&(username.len() as u64).to_be_bytes());

@@ -1,14 +1,10 @@
-//! Limits how often a message is logged whose cause can occur with every request.
-
-use std::time::Duration;
+//! Rate-limits log messages that could otherwise be written for every request.
 
 use parking_lot::Mutex;
+use roadstead_proto::limits;
 use tokio::time::Instant;
 
-/// Time between two messages of the same kind.
-const LOG_EVERY: Duration = Duration::from_secs(600);
-
-/// The limit for one message.
+/// The rate limit of one log message. Holds the time at which the message was last logged.
 #[derive(Debug, Default)]
 pub struct LogLimit(Mutex<Option<Instant>>);
 
@@ -21,7 +17,7 @@ impl LogLimit {
     pub fn allows(&self) -> bool {
         let mut last = self.0.lock();
         let now = Instant::now();
-        let is_allowed = last.is_none_or(|last| now.duration_since(last) >= LOG_EVERY);
+        let is_allowed = last.is_none_or(|last| now.duration_since(last) >= limits::WARNING_EVERY);
         if is_allowed {
             *last = Some(now);
         }
@@ -37,7 +33,7 @@ mod tests {
     async fn a_message_is_allowed_again_after_a_while() {
         let limit = LogLimit::new();
         assert_eq!([limit.allows(), limit.allows()], [true, false]);
-        tokio::time::advance(LOG_EVERY).await;
+        tokio::time::advance(limits::WARNING_EVERY).await;
         assert_eq!([limit.allows(), limit.allows()], [true, false]);
     }
 }

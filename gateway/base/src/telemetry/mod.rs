@@ -1,6 +1,6 @@
 //! Logs and metrics of the process.
 
-pub mod expiry;
+pub mod expiry_warnings;
 pub mod log_limit;
 pub mod steps;
 pub mod trace_export;
@@ -9,8 +9,7 @@ use std::borrow::Cow;
 use std::io::{self, IsTerminal as _};
 use std::net::IpAddr;
 
-use axum::body::Body;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, WWW_AUTHENTICATE};
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
@@ -29,7 +28,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer as _, fmt};
 
 use crate::headers::loopback_trust::RequestedHost;
-use crate::telemetry::expiry::Expiries;
+use crate::telemetry::expiry_warnings::Expiries;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LogFormat {
@@ -81,7 +80,7 @@ fn one_line(event: &[u8]) -> Cow<'_, str> {
     let mut escaped = String::with_capacity(event.len() + 16);
     for c in line.chars() {
         if is_escaped(c) {
-            // Also valid within JSON.
+            // `\uXXXX` is also a valid escape in JSON logs.
             let units = &mut [0; 2];
             escaped.extend(c.encode_utf16(units).iter().map(|unit| format!("\\u{unit:04x}")));
         } else {
@@ -93,7 +92,8 @@ fn one_line(event: &[u8]) -> Cow<'_, str> {
 }
 
 fn default_filter() -> Targets {
-    // `object_store` logs each retry. The storage crate logs the requests that fail in the end.
+    // `object_store` logs each retry at level INFO, so its level is raised. Roadstead's storage crate logs the requests
+    // that finally fail.
     Targets::new()
         .with_default(Level::INFO)
         .with_target("openraft", Level::ERROR)
@@ -147,7 +147,7 @@ impl Telemetry {
         self.provider.meter("roadstead")
     }
 
-    /// Exports metrics that are no instruments of the meter.
+    /// Exports the metrics of a Prometheus collector, in addition to those of the OpenTelemetry meter.
     pub fn register(&self, collector: impl Collector + 'static) -> Result<(), TelemetryError> {
         self.registry.register(Box::new(collector)).map_err(|error| TelemetryError(error.to_string()))
     }
@@ -166,16 +166,17 @@ impl Telemetry {
         Ok(text)
     }
 
-    /// The response to a request for `/metrics`. Without a token, every client that reaches the listener may read them,
-    /// but not a web page that made its own name resolve to a loopback address.
+    /// The response to a request for `/metrics`. If no token is configured, every client that reaches the listener may
+    /// read the metrics, except a web page that uses DNS rebinding to reach a loopback address.
     pub fn respond(&self, head: &Parts, client: IpAddr) -> Response {
         let is_rebound = client.is_loopback() && RequestedHost::of(head) == RequestedHost::OtherName;
         let presented = head.headers.get(AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
-        // Compared by digest, so that the time does not depend on the number of equal characters.
+        // The tokens are compared by their digests, so that the time of the comparison does not reveal how much of a
+        // guess was right.
         let is_admitted = |token: &Secret| {
             presented.is_some_and(|text| Digest::sha256(text) == Digest::sha256(token.expose().as_bytes()))
         };
-        // Rendering takes long, so refused requests do not cause it.
+        // The token is checked first, so that refused requests do not cause the expensive rendering.
         let (status, body) = if !self.token.as_ref().is_none_or(is_admitted) {
             (StatusCode::UNAUTHORIZED, b"the metrics require the token of --metrics-token-file\n".to_vec())
         } else if self.token.is_none() && is_rebound {
@@ -188,9 +189,7 @@ impl Telemetry {
                 Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n").into_bytes()),
             }
         };
-        let mut response = Response::new(Body::from(body));
-        *response.status_mut() = status;
-        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+        let mut response = (status, [(CONTENT_TYPE, "text/plain; charset=utf-8")], body).into_response();
         if status == StatusCode::UNAUTHORIZED {
             response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }

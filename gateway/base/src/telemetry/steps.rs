@@ -1,5 +1,5 @@
-//! The sentences for the steps of a pull. A story of what has happened and an explanation of what would happen both consist of
-//! these. The sentence for a failure is with its error type.
+//! The sentences that describe the steps of a pull to users. They are used both in the record of a past pull and in the
+//! explanation of what a pull would do. The sentence for a failure is defined with its error type.
 
 use std::fmt::Display;
 
@@ -8,7 +8,7 @@ use roadstead_proto::records::story::{Cause, Step};
 const ASKED: &str = "is asked.";
 const MAY_ANSWER: &str = "may answer:";
 
-/// What a step is about. The outline of a story has one stage for each.
+/// What a step is about. The summary of a recorded pull shows one stage for each topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Topic {
     Access,
@@ -19,7 +19,8 @@ pub enum Topic {
     Response,
 }
 
-/// Stored steps have only their sentence and their cause, so those decide.
+/// Determines the topic of a step in a recorded pull. It is derived from the step's text and cause, because the stored
+/// record has no field for it.
 pub fn topic(step: &Step) -> Topic {
     let begins = |beginnings: &[&str]| beginnings.iter().any(|words| step.text.starts_with(words));
     match step.cause {
@@ -36,7 +37,7 @@ pub fn topic(step: &Step) -> Topic {
     }
 }
 
-/// The client may pull from these upstreams.
+/// The sentence that lists the upstreams which may be asked for a pull.
 pub fn allowed<'a>(upstreams: impl Iterator<Item = &'a str>) -> Step {
     let names: Vec<String> = upstreams.map(|name| format!("`{name}`")).collect();
     Step::new(match &names[..] {
@@ -46,7 +47,8 @@ pub fn allowed<'a>(upstreams: impl Iterator<Item = &'a str>) -> Step {
     })
 }
 
-/// The host is a detail, because it may be an internal one.
+/// The sentence for a redirect by an upstream. It does not name the target host, which may be internal. The caller adds
+/// the host as a detail, which only admins see.
 pub fn redirected(upstream: &str) -> Step {
     Step::new(format!("Upstream `{upstream}` redirects to another host."))
 }
@@ -55,7 +57,7 @@ pub fn replaced(requested: &str, replacement: &str, rule: usize) -> Step {
     Step::new(format!("Rule {rule} of the registry replaces {requested} with {replacement}."))
 }
 
-/// A pin or a cooldown selects the digest of a tag.
+/// The sentence for a rule that chooses which digest is served for a tag.
 pub fn chosen(rule: impl Display, digest: impl Display) -> Step {
     Step::new(format!("By {rule}, the tag stands for {digest}."))
 }
@@ -64,7 +66,7 @@ pub fn held(digest: impl Display, until: &str) -> Step {
     Step::new(format!("The newer image {digest} is held until {until}."))
 }
 
-/// A rule excludes one of several upstreams.
+/// The sentence for a rule that excludes one of several upstreams from a pull.
 pub fn excluded(denial: impl Display) -> Step {
     Step::new(format!("An upstream is left out: {denial}."))
 }
@@ -101,7 +103,8 @@ pub fn asked(upstream: &str) -> Step {
     Step::new(format!("Upstream `{upstream}` {ASKED}"))
 }
 
-/// Whether a request whose last step is this one waits for an upstream.
+/// Whether this step of a pull says that a request was sent to an upstream. If it is the pull's last step, the pull is
+/// still waiting for that upstream.
 pub fn is_asked(step: &Step) -> bool {
     step.text.ends_with(ASKED)
 }
@@ -122,7 +125,8 @@ pub fn else_official(repository: &str) -> Step {
     Step::new(format!("If no upstream has it, the name means {repository} of Docker Hub."))
 }
 
-/// Many registries also deny access to repositories that do not exist.
+/// The sentence for an upstream that denies access. It names both possible reasons, because many registries also deny
+/// access to repositories that do not exist.
 pub fn no_access(upstream: &str) -> Step {
     Step::new(format!("Upstream `{upstream}` denies access: it does not have it, or Roadstead may not read it there."))
 }

@@ -1,7 +1,7 @@
-//! Exports traces over OTLP, as the standard `OTEL_*` variables say. Without an endpoint, no span is recorded.
+//! Exports traces over OTLP, configured by the standard `OTEL_*` variables. Without an endpoint, no span is recorded.
 //!
-//! Roadstead records spans itself and OpenTelemetry only exports them. Its tracer decides on sampling when a span begins, and a
-//! failure is known only at the end.
+//! Roadstead records spans itself and uses OpenTelemetry only to export them. OpenTelemetry's tracer decides on
+//! sampling when a span begins, but traces of failed requests must be kept, and a failure is known only at the end.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -16,15 +16,15 @@ use opentelemetry_sdk::trace::{
     BatchSpanProcessor, Config, IdGenerator as _, RandomIdGenerator, SamplingDecision, ShouldSample, SpanData,
     SpanEvents, SpanExporter, SpanLinks, SpanProcessor as _,
 };
+use roadstead_proto::limits;
 use roadstead_proto::records::story::Step;
 use roadstead_proto::trace::{self, Exporter, SpanKind, SpanRecord, TraceContext, Value};
 use tokio::runtime::Handle;
 use tracing::{info, warn};
 
+use crate::config::variable;
 use crate::telemetry::log_limit::LogLimit;
 
-/// How long a stopping process waits for the export of its last spans.
-const END_TIMEOUT: Duration = Duration::from_secs(5);
 /// The default of `OTEL_EXPORTER_OTLP_TIMEOUT`.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -37,7 +37,7 @@ fn invalid(error: impl ToString) -> TraceExportError {
     TraceExportError(error.to_string())
 }
 
-/// The running export.
+/// Exports this process's traces over OTLP.
 #[derive(Debug)]
 pub struct TraceExport {
     processor: BatchSpanProcessor,
@@ -46,11 +46,7 @@ pub struct TraceExport {
     scope: InstrumentationScope,
 }
 
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
-}
-
-/// A setting of the exporter. That for traces overrides that for all signals.
+/// Reads an OTLP exporter setting. `OTEL_EXPORTER_OTLP_TRACES_<name>` overrides `OTEL_EXPORTER_OTLP_<name>`.
 fn setting(name: &str) -> Option<String> {
     variable(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}")).or_else(|| variable(&format!("OTEL_EXPORTER_OTLP_{name}")))
 }
@@ -63,7 +59,7 @@ fn is_enabled() -> bool {
 }
 
 fn otlp_exporter() -> Result<opentelemetry_otlp::SpanExporter, TraceExportError> {
-    // Both transports take the provider of the process.
+    // The gRPC and the HTTP exporter both use the default crypto provider of the process.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let read = |path: String| std::fs::read(&path).map_err(|error| invalid(format!("cannot read {path}: {error}")));
     let authority = setting("CERTIFICATE").map(read).transpose()?;
@@ -96,7 +92,7 @@ fn otlp_exporter() -> Result<opentelemetry_otlp::SpanExporter, TraceExportError>
     .map_err(invalid)
 }
 
-/// The variables override the defaults.
+/// The resource attributes of this process. A service name from the `OTEL_*` variables overrides the default name.
 fn resource(role: &'static str) -> Resource {
     let mut resource = Resource::builder().with_attributes([
         KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
@@ -129,9 +125,10 @@ impl TraceExport {
         Ok(Some(export))
     }
 
-    /// Exports the last spans. Blocks, and needs the runtime to run meanwhile.
+    /// Exports the remaining spans and shuts the exporter down. This blocks the calling thread, and the tokio runtime
+    /// must keep running meanwhile.
     pub fn end(&self) {
-        let _ = self.processor.shutdown_with_timeout(END_TIMEOUT);
+        let _ = self.processor.shutdown_with_timeout(limits::LAST_EXPORT_TIMEOUT);
     }
 }
 
@@ -175,7 +172,8 @@ impl Exporter for TraceExport {
         events.events = span.steps.into_iter().map(|step| event(step, start_time)).collect();
         let error = span.error.map(|kind| KeyValue::new("error.type", kind));
         self.processor.on_end(SpanData {
-            // A trace that is kept for its failure counts as sampled.
+            // The trace of a failed request is exported even if it was not sampled, so every exported span is marked as
+            // sampled.
             span_context: span_context(TraceContext { is_sampled: true, ..span.context }, false),
             parent_span_id: span.parent.unwrap_or_default().into(),
             parent_span_is_remote: span.kind == SpanKind::Server && span.parent.is_some(),
@@ -197,7 +195,8 @@ impl Exporter for TraceExport {
     }
 }
 
-/// The processor exports from a thread of its own, and the clients need the runtime.
+/// Runs each export on the tokio runtime. The batch processor calls it from a thread of its own, but the HTTP and gRPC
+/// clients need the runtime.
 #[derive(Debug)]
 struct OnRuntime {
     exporter: opentelemetry_otlp::SpanExporter,

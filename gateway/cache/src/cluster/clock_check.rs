@@ -1,51 +1,51 @@
-//! Reports wrong clocks, and asks the bucket or the upstreams for the time before something is deleted by age.
+//! Reports clocks that are wrong. Before anything is deleted by age, the local time is checked against a reference
+//! clock: that of the bucket, or else that of the upstreams.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_base::metadata::configuration_watch::Snapshots;
-use roadstead_base::metrics::ClusterMetrics;
 use roadstead_base::reference_clock::{ReferenceClock, TimeSource};
+use roadstead_metadata::configuration_watch::Snapshots;
+use roadstead_proto::limits;
 use roadstead_proto::time::{Timestamp, WrongClock};
 use roadstead_storage::blob::BlobStore;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::requests::connection_test;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::cluster::leases::Session;
+use crate::cluster::session::Session;
+use crate::metrics::CacheMetrics;
 
-const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Shortest interval between two rounds of requests for the time.
-const ASK_EVERY: Duration = Duration::from_secs(60);
-/// How often the clock of the bucket is read. Each reading writes an object.
-const READ_BUCKET_EVERY: Duration = Duration::from_secs(600);
+/// The minimum interval between two attempts to read the time from the bucket or the upstreams.
+const ASK_EVERY: Duration = Duration::from_mins(1);
 /// How long the bucket may take to tell its time.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Most upstreams that are asked for the time in one round.
+/// The maximum number of upstreams that are asked for their time in one attempt to check the local clock.
 const ASKED_UPSTREAMS_MAX: usize = 3;
 
-/// See the module documentation.
+/// Reports wrong clocks, and reads the reference clock from the bucket or the upstreams.
 pub struct ClockCheck {
     pub clock: Arc<ReferenceClock>,
     pub session: Arc<Session>,
     pub store: Arc<dyn BlobStore>,
     pub client: Arc<UpstreamClient>,
     pub snapshots: Arc<Snapshots>,
-    pub metrics: ClusterMetrics,
-    /// When servers were last asked for the time. Locked while they are.
+    pub metrics: CacheMetrics,
+    /// When the bucket or the upstreams were last asked for the time. The lock is held during these requests.
     pub asked_at: Mutex<Option<Instant>>,
 }
 
 impl ClockCheck {
-    /// The clocks that differ from that of the raft leader, and that of this gateway if it differs from the reference clock.
+    /// The clocks in the cluster that differ from the raft leader's clock, and this gateway's clock if it differs from
+    /// the reference clock.
     pub fn wrong_clocks(&self) -> Vec<WrongClock> {
         self.session.fleet().wrong_clocks.iter().cloned().chain(self.clock.compare().and_then(Result::err)).collect()
     }
 
-    /// The current time, if the reference clock agrees with it. Otherwise that clock is read again first.
+    /// Returns the local time, but only if the clock of the bucket or of an upstream agrees with it. If the last
+    /// reading does not agree, a new one is requested first, at most once per `ASK_EVERY`.
     pub async fn confirmed(&self) -> Option<Timestamp> {
         let mut asked_at = self.asked_at.lock().await;
         if self.clock.confirmed().is_none() && asked_at.is_none_or(|at| at.elapsed() >= ASK_EVERY) {
@@ -57,7 +57,8 @@ impl ClockCheck {
         self.clock.confirmed()
     }
 
-    /// Returns whether the store has told its time.
+    /// Reads the object store's clock and records it as the reference for the local clock. Returns whether that
+    /// succeeded.
     async fn ask_bucket(&self) -> bool {
         let Ok(Ok(Some(time))) = tokio::time::timeout(STORE_TIMEOUT, self.store.time()).await else { return false };
         self.clock.record(TimeSource::Bucket, "the bucket".to_owned(), time);
@@ -74,15 +75,15 @@ impl ClockCheck {
         futures::future::join_all(requests).await;
     }
 
-    /// Works until `stop`.
-    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+    /// Reads the bucket's clock periodically and reports wrong clocks, for ever.
+    pub async fn run(self: Arc<Self>) {
         let read_bucket = async {
             loop {
                 self.ask_bucket().await;
-                tokio::time::sleep(READ_BUCKET_EVERY).await;
+                tokio::time::sleep(limits::SLOW_CHECK_EVERY).await;
             }
         };
-        stop.run_until_cancelled(async { tokio::join!(self.report(), read_bucket) }).await;
+        tokio::join!(self.report(), read_bucket);
     }
 
     async fn report(&self) {
@@ -95,9 +96,9 @@ impl ClockCheck {
             if wrong.is_empty() && !reported.is_empty() {
                 info!("all clocks agree again");
             }
-            self.metrics.wrong_clocks(wrong.len());
+            self.metrics.wrong_clocks.set(wrong.len() as u64);
             reported = wrong;
-            tokio::time::sleep(CHECK_EVERY).await;
+            tokio::time::sleep(limits::FAST_CHECK_EVERY).await;
         }
     }
 }

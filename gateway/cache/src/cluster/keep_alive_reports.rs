@@ -1,17 +1,16 @@
-//! Reports that gateways exchange with each keep-alive, through the raft leader: their load, the circuit breaker
-//! state of upstreams, the sign-ins that worked, what fails, and images that upstreams have deleted.
+//! The status reports that gateways exchange through the raft leader with each keep-alive. A report has the gateway's
+//! load, the circuit breaker state of upstreams, successful sign-ins, current failures, and images that upstreams have
+//! deleted.
 //!
 //! No pull waits for these reports. Without them, each gateway relies on its own observations.
 //!
-//! The leader keeps them in memory only, so a change of leader loses one second of them. They contain ages and durations instead of
-//! timestamps, counted from when the request was sent, so that a gateway's own report returns unchanged.
+//! The leader keeps the reports in memory only, so a change of leader loses one second of reports. Times in a report
+//! are relative to when it was sent, so that a gateway gets its own report back unchanged.
 
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_base::metrics::ClusterMetrics;
-use roadstead_base::metrics::load::Load;
+use roadstead_base::metrics::Running;
 use roadstead_proto::cache::lease::GatewayId;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::metadata::fleet::{Fleet, Report};
@@ -22,30 +21,34 @@ use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::health::cluster_failures::ClusterFailures;
 use tokio_util::sync::CancellationToken;
 
+use crate::cluster::jitter::jitter;
 use crate::metadata_cache::MetadataCache;
+use crate::metrics::CacheMetrics;
 use crate::stored_objects::StoredObjects;
 
-/// Minimum extra wait of a gateway that learned from another one that an upstream requested a pause. It spans two
-/// exchanges of the fleet, so that the gateway learns the result of the other's probe first.
+/// When an upstream asks one gateway to pause, the other gateways pause too, and wait at least this much longer. The
+/// time covers two keep-alives, so that they learn the result of the first gateway's next request before they send
+/// their own.
 const BREAKER_STAGGER: Duration = Duration::from_secs(2);
-/// Range of a further wait that differs between gateways: a fleet of ten then probes at most three times a second.
+/// The range of an extra, per-gateway delay before a paused upstream is retried, so that not all gateways retry at
+/// once. With ten gateways, the upstream gets about three requests a second.
 const BREAKER_STAGGER_SPREAD: Duration = Duration::from_secs(3);
 
-/// Creates this gateway's reports and applies the fleet's responses.
+/// Builds this gateway's status report for each keep-alive, and applies the other gateways' reports from the response.
 pub struct FleetReporter {
-    /// The circuit breakers of upstreams.
+    /// The client for upstreams. The states of its circuit breakers are exchanged with the other gateways.
     pub client: Arc<UpstreamClient>,
     pub metadata: Arc<MetadataCache>,
-    /// The current load.
-    pub metrics: ClusterMetrics,
-    pub load: Load,
+    /// The metrics from which this gateway's current load is reported.
+    pub metrics: CacheMetrics,
+    pub requests: Running,
     pub clock: Arc<dyn Clock>,
     /// Cancelled when the gateway begins to drain.
     pub draining: CancellationToken,
-    /// The stored objects that this gateway reads.
+    /// Tracks which stored objects this gateway is reading. They are reported, so that no other gateway deletes them.
     pub objects: Arc<StoredObjects>,
     pub disk: Option<Arc<DiskTier>>,
-    /// The certificates of this gateway for the cluster.
+    /// The TLS certificates with which this gateway authenticates within the cluster.
     pub identity: Option<Identity>,
     pub failures: Arc<ClusterFailures>,
 }
@@ -54,15 +57,14 @@ impl FleetReporter {
     /// Returns the current report and its time.
     pub fn report(&self) -> (Report, Monotonic) {
         let at = self.clock.monotonic();
-        let load = &self.load;
         let (released, read_objects) = self.objects.released();
         let (disk_bytes, disk_limit_bytes) = self.disk.as_ref().map(|disk| disk.usage()).unzip();
         let mut report = Report {
             disk_bytes: disk_bytes.unwrap_or_default(),
             disk_limit_bytes,
             draining: self.draining.is_cancelled(),
-            downloads: load.downloads(),
-            requests: load.requests(),
+            downloads: self.metrics.downloads_running.count(),
+            requests: self.requests.count(),
             circuits: self.client.source_statuses(),
             released,
             read_objects,
@@ -74,30 +76,29 @@ impl FleetReporter {
         (report, at)
     }
 
-    /// Applies the response to the report of `reported_at`.
+    /// Applies the status reports of all gateways from a keep-alive response. `reported_at` is when this gateway made
+    /// the report that it sent with that keep-alive.
     pub(crate) fn apply_response(&self, fleet: &Fleet, reported_at: Monotonic) {
         self.client.apply_source_statuses(&fleet.circuits, reported_at);
         self.failures.apply(fleet, reported_at);
         let reports = fleet.gateways.iter().filter_map(|member| member.report.as_ref());
-        reports
-            .flat_map(|report| &report.deleted_content)
-            .for_each(|content| self.metadata.failures.image_deleted(content));
-        self.metrics.fleet(Some(fleet.gateways.len()));
+        for content in reports.flat_map(|report| &report.deleted_content) {
+            self.metadata.failures.image_deleted(content);
+        }
+        self.metrics.fleet_gateways.set(fleet.gateways.len() as u64);
+        self.metrics.fleet_present.set(1);
     }
 
     /// Records that a keep-alive got no response.
     pub(crate) fn record_no_response(&self) {
-        self.metrics.fleet(None);
+        self.metrics.fleet_present.set(0);
     }
 }
 
-/// How much longer this gateway waits than one from which an upstream requested a pause: [`BREAKER_STAGGER`] plus its
-/// own share of [`BREAKER_STAGGER_SPREAD`].
+/// If an upstream asks one gateway to pause, the other gateways pause for longer. Returns that extra time for
+/// `gateway`: [`BREAKER_STAGGER`] plus a part of [`BREAKER_STAGGER_SPREAD`] that is derived from its id.
 pub fn stagger(gateway: &GatewayId) -> Duration {
-    let mut hasher = DefaultHasher::new();
-    gateway.hash(&mut hasher);
-    let share = u32::try_from(hasher.finish() % 1000).unwrap_or_default();
-    BREAKER_STAGGER + BREAKER_STAGGER_SPREAD * share / 1000
+    BREAKER_STAGGER + BREAKER_STAGGER_SPREAD * jitter(gateway) / 1000
 }
 
 #[cfg(test)]

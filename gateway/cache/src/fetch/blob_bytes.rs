@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use roadstead_base::config::Timeouts;
 use roadstead_base::headers::cache_status::CacheStatus;
-use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::cache::entry::{BlobLocation, ObjectKey};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::digest::Digest;
@@ -16,7 +16,6 @@ use roadstead_upstream::error::{UpstreamAnswer, UpstreamFault};
 
 use super::blob_target::BlobTarget;
 use super::error::{FetchError, upstream_fault};
-use super::in_flight::error::DownloadError;
 use super::in_flight::{Download, DownloadState};
 use super::spool::SpoolReader;
 use crate::metadata_cache::AccessibleContent;
@@ -30,11 +29,11 @@ pub type BlobBytes = BoxStream<'static, Result<Bytes, BodyFailure>>;
 pub enum BodyFailure {
     /// The download failed.
     #[error(transparent)]
-    Download(#[from] DownloadError),
+    Download(#[from] FetchError),
     /// Object storage failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The client's token was revoked, for example.
+    /// The client lost its access during the download, for example because its token was revoked.
     #[error("the client may no longer pull from this registry")]
     AccessEnded,
 }
@@ -44,11 +43,11 @@ impl BodyFailure {
     pub fn of(error: &axum::Error) -> Option<&Self> {
         let mut causes =
             std::iter::successors(Some(error as &(dyn std::error::Error + 'static)), |error| error.source());
-        // The `source` of an `io::Error` skips the error that it was made from.
+        // `io::Error::source` skips the error that the `io::Error` wraps, so `get_ref` is needed to reach it.
         causes.find_map(|cause| cause.downcast_ref::<std::io::Error>()?.get_ref()?.downcast_ref())
     }
 
-    /// The failure as a step of a pull.
+    /// Describes the failure as a step in the trace of a pull.
     pub fn step(&self) -> Step {
         match self {
             Self::Download(failure) => failure.step(),
@@ -60,14 +59,15 @@ impl BodyFailure {
     /// Label for the audit log.
     pub fn reason(&self) -> &'static str {
         match self {
-            Self::Download(failure) => failure.reason(),
+            Self::Download(failure) => failure.download_outcome(),
             Self::Storage(_) => "storage",
             Self::AccessEnded => "access_ended",
         }
     }
 }
 
-/// Where the bytes of a blob come from. Several ranges of a blob are opened one after the other, each with a clone.
+/// Where the bytes of a blob are read from: a stored object or a running download. A request for several ranges opens
+/// each with a clone of this value.
 #[derive(Debug, Clone)]
 pub struct BlobSource {
     /// The upstream whose cache holds the blob.
@@ -80,14 +80,16 @@ pub struct BlobSource {
 
 #[derive(Debug, Clone)]
 pub(super) enum ByteOrigin {
-    /// An object, which is not deleted before the last clone is dropped.
+    /// A stored object. It is not deleted before the last clone of this value is dropped.
     Stored(BlobLocation, Arc<StoredRead>),
-    /// A running download, this client's reader, and the size that the client was promised.
+    /// A running download. Also holds this client's reader of the download's buffer, and the size that was announced to
+    /// the client.
     Download(Arc<Download>, Arc<SpoolReader>, Option<u64>),
 }
 
 impl BlobSource {
-    /// Stored content. `None` if it is in memory only, or about to be deleted.
+    /// A source that reads the stored object of `content`. `None` if the content is in memory only, or if its object is
+    /// damaged or about to be deleted.
     pub(super) fn stored(
         objects: &Arc<StoredObjects>,
         view: &UpstreamView,
@@ -103,9 +105,10 @@ impl BlobSource {
         })
     }
 
-    /// Waits until the response headers can be sent: until the upstream has answered or, if a manifest states the size, at
-    /// most `timeouts.headers`. A later failure then aborts the body. Without a size the wait is limited to
-    /// `timeouts.answer`, because clients give up on missing headers.
+    /// Creates a source that reads a running download. Waits until the response headers can be sent, which is normally
+    /// when the upstream has answered. If a manifest states the blob's size, the wait ends after `timeouts.headers`,
+    /// and a later failure aborts the body. Without a size, the request fails after `timeouts.answer`, because clients
+    /// do not wait for ever for headers.
     pub(super) async fn of_download(
         objects: &Arc<StoredObjects>,
         target: &BlobTarget,
@@ -128,10 +131,11 @@ impl BlobSource {
                 return source.map(UpstreamAnswer::Here).ok_or(FetchError::Abandoned);
             }
             (Ok(DownloadState::NotHere(not_here)), _) => return Ok(UpstreamAnswer::NotHere(not_here)),
-            (Ok(DownloadState::Failed(failure)), _) => return Err(failure.into()),
+            (Ok(DownloadState::Failed(failure)), _) => return Err(failure),
             (Ok(DownloadState::Pending), _) => return Err(FetchError::Abandoned),
         };
-        // Once the download has an answer, it knows whether it is a copy from another region.
+        // The cache status is determined after the download has begun, because only then is it known whether the bytes
+        // come from the upstream or from another region's bucket.
         let status = download.cache_status(is_first || !download.target().is_of(upstream, &target.repository));
         Ok(UpstreamAnswer::Here(Self {
             upstream,
@@ -141,7 +145,8 @@ impl BlobSource {
         }))
     }
 
-    /// Sets the size of a download that states none. Like the size in a manifest it may be wrong, and the body then fails.
+    /// Sets the size to announce to the client, if the bytes come from a download whose size is unknown. If this size
+    /// turns out to be wrong, the response body fails.
     pub fn promise_size(&mut self, size: u64) {
         if let ByteOrigin::Download(_, _, promised @ None) = &mut self.origin {
             *promised = Some(size);
@@ -156,7 +161,8 @@ impl BlobSource {
         }
     }
 
-    /// The object that is not deleted because of this reader. Readers of a finished download keep the stored object too.
+    /// The stored object that cannot be deleted while this value exists. For a download, it is the object in which the
+    /// downloaded bytes were stored, if any.
     pub(super) fn kept_object(&self) -> Option<ObjectKey> {
         match &self.origin {
             ByteOrigin::Stored(location, _) => Some(location.key),
@@ -177,12 +183,14 @@ impl BlobSource {
         }
     }
 
-    /// Waits until the blob is stored, without reading it. Reports the number of received bytes. Returns whether it was stored.
+    /// Waits until the blob is stored, without reading it, and returns whether storing succeeded. Meanwhile, `received`
+    /// is called with the number of downloaded bytes.
     pub async fn until_stored(self, received: impl Fn(u64)) -> bool {
         match self.origin {
             ByteOrigin::Stored(..) => true,
             ByteOrigin::Download(download, reader, _) => {
-                // Otherwise the download would wait for this reader.
+                // This function never reads the bytes, so its reader is dropped. A download that is buffered only in
+                // memory would otherwise wait for that reader.
                 drop(reader);
                 download.until_stored(received).await
             }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use roadstead_base::headers::loop_detection;
 use roadstead_base::limits::concurrency::Requester;
-use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::cache::entry::{ContentKind, EntryRef};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::{Base, SourceId};
@@ -19,19 +19,20 @@ pub(super) struct BlobTarget {
     pub(super) view: Arc<UpstreamView>,
     pub(super) repository: RepositoryName,
     pub(super) digest: Digest,
-    /// As stated by a manifest.
+    /// The size in bytes that a manifest states for the blob, if known.
     pub(super) size: Option<u64>,
-    /// The client that requests it. The stored blob takes from the part of the store that its group has.
+    /// The client that requests the blob. The stored blob counts against the storage share of this client's group.
     pub(super) requester: Requester,
 }
 
 impl BlobTarget {
-    /// Whether this is the target's upstream and repository.
+    /// Whether the blob is requested from this upstream and repository.
     pub(super) fn is_of(&self, upstream: UpstreamId, repository: &RepositoryName) -> bool {
         self.view.upstream.id == upstream && self.repository == *repository
     }
 
-    /// Whether it may use what another repository downloads, once its own upstream confirms that it has the blob.
+    /// Whether this request may reuse bytes that were downloaded for `repository` of `upstream`. Even then, this
+    /// request's own upstream must first confirm that it has the blob.
     pub(super) fn may_share(&self, upstream: &UpstreamView, repository: &RepositoryName) -> bool {
         self.view.upstream.settings.is_duplicate_of(&upstream.upstream.settings)
             && self.view.policy.allows(repository, None)
@@ -49,15 +50,16 @@ impl BlobTarget {
         RequestKey { entry: self.entry(), kind: ContentKind::Blob, is_named: self.size.is_some() }
     }
 
-    /// The source of the download that the current request joins or starts. Running downloads and their leases are shared by source and
-    /// digest.
+    /// The upstream address and account that this request downloads from. Requests with the same value and the same
+    /// digest share one download.
     ///
-    /// A request that came back to this cluster may be that of a download, which must not wait for itself. Such requests share
-    /// downloads only with each other, and the requests of these downloads are refused if they come back too.
+    /// If upstreams form a loop, a request of this cluster's own download can arrive here again. It must not join that
+    /// download, which would then wait for itself. Such requests get a different value, so they share downloads only
+    /// with each other. A request that comes back a second time is refused.
     pub(super) fn source(&self) -> SourceId {
         let mut source = self.view.upstream.settings.content_source();
         if loop_detection::passed_clusters().is_some_and(|passed| passed.has_returned) {
-            // The URL of an upstream has no fragment.
+            // The URL of a real upstream never has a fragment, so the suffix cannot collide with another upstream.
             source.base = Base::from_stored(format!("{}#returned", source.base.as_str()));
         }
         source

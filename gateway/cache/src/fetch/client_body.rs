@@ -1,9 +1,10 @@
-//! The bytes of a blob that a client reads: one or several ranges, from one source after another.
+//! Streams one or several ranges of a blob to a client. The bytes come from a stored object or a running download, and
+//! this source can change in the middle of the response.
 //!
-//! A body continues from another source if a stored object cannot be read to its end: because it is damaged, because the store fails,
-//! or because it was deleted while this gateway had no contact to the metadata. It does the same if its source was released while the
-//! client read nothing, so that a client that stalls keeps neither a deleted object nor a temporary file, and if the registry no
-//! longer uses the upstream that the bytes came from.
+//! A body continues from another source if a stored object cannot be read to its end: because it is damaged, because
+//! the store fails, or because it was deleted while this gateway had no contact to the metadata. It also changes its
+//! source if the registry no longer uses the upstream that the bytes came from, or if the source was closed because the
+//! client stalled. Closing it ensures that a stalled client does not keep a deleted object or a temporary file alive.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -29,31 +30,32 @@ use tracing::warn;
 use super::blob_bytes::{BlobBytes, BlobSource, BodyFailure, ByteOrigin};
 use super::blobs::Blobs;
 use super::error::FetchError;
-use super::in_flight::error::DownloadError;
 use crate::stored_objects::{ClientRead, Patience};
 
-/// Ranges that are at most this far apart are read together. The store loads whole chunks, and would load the same one for each.
+/// Ranges that are at most this far apart are read in one request. The store loads whole chunks, so separate requests
+/// would load the same chunk again.
 const GAP_MAX: u64 = CHUNK_BYTES;
 
-/// A body fails after this many unreadable objects: the stored one, its replacement, and that of a later download.
+/// A response body fails after this many stored copies of its blob were unreadable: the original object, its
+/// replacement, and the object of a later download.
 const UNREADABLE_MAX: usize = 3;
 
 pub struct ClientBody {
     blobs: Arc<Blobs>,
     permit: OngoingPermit,
     digest: Digest,
-    /// What is still to be sent.
+    /// The ranges that are still to be sent.
     ranges: VecDeque<Range<u64>>,
     source: Arc<ReleasableSource>,
-    /// The upstream whose cache has the source.
+    /// The upstream whose cached copy or download is being read.
     upstream: UpstreamId,
     /// The objects that could not be read to their end.
     unreadable: Vec<ObjectKey>,
 }
 
 impl ClientBody {
-    /// Opens the bytes of `ranges`, one range after the other. Stored bytes are returned once the first of them have arrived. Also
-    /// returns the source of the first bytes, which is another one if `source` cannot be read.
+    /// Opens the bytes of `ranges`, one range after the other. For a stored object, this waits for the first bytes. If
+    /// `source` cannot be read, another copy or a download is used. The one that was opened is returned with the bytes.
     pub async fn open(
         blobs: &Arc<Blobs>,
         permit: &OngoingPermit,
@@ -109,11 +111,12 @@ impl ClientBody {
                     return Some(Ok(piece));
                 }
                 SourceItem::Bytes(None) => return None,
-                SourceItem::Bytes(Some(Err(BodyFailure::Download(DownloadError::Upstream { fault, .. })))) => {
-                    // The failure names the upstream that started the download, which may be of another group.
+                SourceItem::Bytes(Some(Err(BodyFailure::Download(FetchError::Upstream { fault, .. })))) => {
+                    // The failure names the upstream that started the download, which may belong to another group. The
+                    // client is shown the name of its own upstream instead.
                     let own = permit.registry().upstream(self.upstream);
                     let upstream = own.map(|view| view.upstream.settings.name.clone()).unwrap_or_default();
-                    Some(DownloadError::Upstream { upstream, fault }.into())
+                    Some(FetchError::Upstream { upstream, fault }.into())
                 }
                 SourceItem::Bytes(Some(Err(failure))) => Some(failure),
                 SourceItem::Elsewhere => None,
@@ -124,11 +127,13 @@ impl ClientBody {
         }
     }
 
-    /// Opens a source for the rest: the same one for the next range, or another one after a failure or a release.
+    /// Opens the bytes of the remaining ranges. The current stored object or download is reused, unless it has failed
+    /// or was closed because the client stalled.
     async fn reopen(&mut self, failure: Option<BodyFailure>) -> Result<(), BodyFailure> {
         let mut source = self.source.take();
         let mut unreadable = None;
-        // A download that found the blob stored has no bytes for a client that already has its headers.
+        // A download also reports a failure if it stops because another gateway has stored the blob. That does not fail
+        // the response: the download is dropped, and the rest is read from the stored object.
         if let Some(failure) = &failure
             && source.take_if(|source| source.is_stored_meanwhile()).is_none()
         {
@@ -138,10 +143,11 @@ impl ClientBody {
             unreadable = Some(object);
         }
         let opened = self.continue_from(source, unreadable).await;
-        opened.map(drop).map_err(|_| failure.unwrap_or(BodyFailure::Download(DownloadError::Abandoned)))
+        opened.map(drop).map_err(|_| failure.unwrap_or(BodyFailure::Download(FetchError::Abandoned)))
     }
 
-    /// Opens `source`, or finds one. This is the only place that looks for a blob again because its object is unreadable.
+    /// Opens `source`, or looks the blob up if it is `None`. If a stored object is unreadable, this looks for another
+    /// copy or starts a download. No other code retries for that reason.
     async fn continue_from(
         &mut self,
         mut source: Option<BlobSource>,
@@ -157,7 +163,7 @@ impl ClientBody {
                 None => {
                     let permit = self.permit.current().ok_or(FetchError::Abandoned)?;
                     let unreadable = if unreadable.is_some() { &self.unreadable[..] } else { &[] };
-                    // Boxed, because the search is large and nearly no body needs it.
+                    // Boxed, because the future of `find` is large and few bodies need it.
                     Box::pin(self.blobs.find(permit, &self.digest, unreadable)).await?
                 }
             };
@@ -173,18 +179,19 @@ impl ClientBody {
     }
 }
 
-/// A source, and the bytes that are being read from it.
+/// A stored object or a download, with the open stream of its bytes.
 struct OpenSource {
     source: BlobSource,
     bytes: BlobBytes,
-    /// The offset of `piece`, which was read and not sent.
+    /// The offset in the blob of `piece`, which holds bytes that were read and not yet sent.
     at: u64,
     piece: Bytes,
     end: u64,
 }
 
 impl OpenSource {
-    /// Opens the first of `ranges`, with those that follow it closely.
+    /// Opens one byte stream that covers the first of `ranges`, and any following ranges that are separated by small
+    /// gaps.
     async fn open(blobs: &Blobs, source: BlobSource, ranges: &VecDeque<Range<u64>>) -> Result<Self, ObjectKey> {
         let Range { start, end } = first_run(ranges);
         let bytes = blobs.reader.read(source.clone(), start..end).await?;
@@ -212,7 +219,7 @@ impl OpenSource {
     }
 }
 
-/// The first range, extended to those that follow it closely.
+/// Merges the first range with the following ones, as long as each gap is at most `GAP_MAX` bytes.
 fn first_run(ranges: &VecDeque<Range<u64>>) -> Range<u64> {
     let mut run = ranges.front().cloned().unwrap_or_default();
     for next in ranges.iter().skip(1) {
@@ -227,17 +234,20 @@ fn first_run(ranges: &VecDeque<Range<u64>>) -> Range<u64> {
 enum SourceItem {
     /// The next bytes of the range, a failure, or the end of the blob.
     Bytes(Option<Result<Bytes, BodyFailure>>),
-    /// The source was released, or opened for other ranges.
+    /// The byte stream was closed because the client stalled, or it does not cover the requested range. The caller has
+    /// to open a new one.
     Elsewhere,
 }
 
-/// The source of a body, which can be released while the client reads nothing and its body is therefore not polled.
+/// The stored object or download that a response body reads. A background task can close it if the client stalls. The
+/// body cannot do that itself, because it is not polled while the client reads nothing.
 struct ReleasableSource(Mutex<SourceUse>);
 
 struct SourceUse {
     source: Option<OpenSource>,
     read_at: Instant,
-    /// Whether the client waits for the source.
+    /// Whether the response body is waiting for bytes from the store or the download. The client is then not the cause
+    /// of the delay.
     is_awaited: bool,
     /// Bytes that the client has read since `counted_from`.
     read_bytes: u64,
@@ -290,7 +300,7 @@ impl ClientRead for ReleasableSource {
         };
         let is_released = is_slow && !current.is_awaited;
         let released = current.source.take_if(|_| is_released);
-        // Dropped without the lock: that can take other locks.
+        // The source is dropped after the lock is released, because dropping it can take other locks.
         drop(current);
         drop(released);
     }

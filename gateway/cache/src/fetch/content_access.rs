@@ -1,16 +1,16 @@
-//! Content access: whether a repository may use bytes that were downloaded for another one.
+//! Decides whether a repository may use a blob that was downloaded for another repository.
 //!
-//! Access is recorded for each (upstream, repository, digest), separately from the bytes. A manifest that names a digest proves
-//! nothing, because any publisher can write one. A HEAD request alone proves as little, because a server can confirm every digest.
+//! This right ("content access") is recorded for each (upstream, repository, digest), separately from the bytes. A
+//! manifest that names a digest proves nothing, because any publisher can write one. A HEAD request alone proves as
+//! little, because a server can confirm every digest.
 //!
-//! So two conditions have to hold. The upstream could download the bytes itself, because it has the same address and account and its
-//! rules allow the other repository. And a probe shows that this repository has the blob too. In all other cases the blob is downloaded
-//! again, and still stored only once.
+//! So two conditions have to hold. First, the upstream must be able to download the same bytes itself: it has the same
+//! address and account, and its rules allow the other repository. Second, a probe must show that this repository has
+//! the blob too. In all other cases the blob is downloaded again, and still stored only once.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_base::limits::concurrency::Requesters;
 use roadstead_proto::cache::entry::ContentKind;
 use roadstead_proto::cache::lease::AccessByHead;
 use roadstead_proto::configuration::registry::RegionId;
@@ -19,7 +19,7 @@ use roadstead_proto::metadata::MetaStore;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_upstream::UpstreamClient;
-use roadstead_upstream::error::UpstreamAnswer;
+use roadstead_upstream::error::{UpstreamAnswer, UpstreamMiss};
 use roadstead_upstream::requests::blob_requests;
 use roadstead_upstream::requests::deadline::Deadline;
 use tracing::debug;
@@ -29,11 +29,20 @@ use super::in_flight::{AdmittedReader, Download, StorageResult};
 use crate::metadata_cache::{AccessibleContent, DigestLookup, MetadataCache};
 use crate::stored_objects::StoredObjects;
 
-/// Checks and records content access.
+/// Whether a repository may read bytes that were downloaded for another one.
+pub(super) enum Admission {
+    Admitted,
+    /// The repository may have the blob, but only a download of its own can prove that.
+    MustDownload,
+    NotHere(UpstreamMiss),
+}
+
+/// Checks with the upstream whether a repository has a blob that was downloaded for another repository, and records the
+/// result.
 pub struct ContentAccessChecker {
     pub client: Arc<UpstreamClient>,
     pub metadata: Arc<MetadataCache>,
-    /// Takes the records.
+    /// The metadata store, which records the repositories that may use each stored blob.
     pub meta: Arc<dyn MetaStore>,
     pub region: RegionId,
     pub objects: Arc<StoredObjects>,
@@ -42,51 +51,66 @@ pub struct ContentAccessChecker {
 }
 
 impl ContentAccessChecker {
-    /// Obtains access to stored bytes of the same registry. `Here(None)` if they cannot be used, so that the blob is downloaded.
+    /// Lets the repository of `target` use a blob that was stored for another repository. Asks the upstream whether the
+    /// repository has the blob too, and records that in the metadata. Returns `Here(None)` if the stored bytes cannot
+    /// be used, so that the blob has to be downloaded.
     pub(super) async fn obtain(
         &self,
         target: &BlobTarget,
         looked_up: &DigestLookup,
     ) -> UpstreamAnswer<Option<AccessibleContent>> {
-        let answer = self.confirms(target, looked_up.stored_size).await;
-        let UpstreamAnswer::Here(true) = answer else { return answer.map(|_| None) };
-        UpstreamAnswer::Here(self.record(&AdmittedReader { target: target.clone(), began: looked_up.revision }).await)
-    }
-
-    /// Whether the upstream confirms that it has the target as a blob, of `size` bytes if that is known. If not, the blob has to be downloaded.
-    pub(super) async fn confirms(&self, target: &BlobTarget, size: Option<u64>) -> UpstreamAnswer<bool> {
-        self.probe(target, size).await.map(|confirmed| confirmed.is_some())
-    }
-
-    /// Lets another (upstream, repository) read a running download, if its upstream confirms the blob. Returns whether it may.
-    pub(super) async fn admit(
-        &self,
-        target: &BlobTarget,
-        looked_up: &DigestLookup,
-        download: &Download,
-    ) -> UpstreamAnswer<bool> {
-        if download.admits(target.view.upstream.id, &target.repository) {
-            return UpstreamAnswer::Here(true);
+        let reader = AdmittedReader { target: target.clone(), began: looked_up.revision };
+        match self.confirms(target, looked_up.stored_size).await {
+            Admission::Admitted => UpstreamAnswer::Here(self.record(&reader).await),
+            Admission::MustDownload => UpstreamAnswer::Here(None),
+            Admission::NotHere(miss) => UpstreamAnswer::NotHere(miss),
         }
-        let answer = self.probe(target, download.size()).await;
-        let UpstreamAnswer::Here(Some(confirmed)) = answer else { return answer.map(|_| false) };
+    }
+
+    /// Asks the upstream of `target` whether its repository has the blob, with the size `size` if that is given. Only
+    /// then may the repository use bytes that were downloaded for another one.
+    pub(super) async fn confirms(&self, target: &BlobTarget, size: Option<u64>) -> Admission {
+        match self.probe(target, size).await {
+            UpstreamAnswer::Here(Some(_)) => Admission::Admitted,
+            UpstreamAnswer::Here(None) => Admission::MustDownload,
+            UpstreamAnswer::NotHere(miss) => Admission::NotHere(miss),
+        }
+    }
+
+    /// Decides whether `target` may read a running download that was started for another upstream or repository. The
+    /// upstream of `target` must confirm that it has the blob.
+    pub(super) async fn admit(&self, target: &BlobTarget, looked_up: &DigestLookup, download: &Download) -> Admission {
+        if download.admits(target.view.upstream.id, &target.repository) {
+            return Admission::Admitted;
+        }
+        let confirmed = match self.probe(target, download.size()).await {
+            UpstreamAnswer::Here(Some(size)) => size,
+            UpstreamAnswer::Here(None) => return Admission::MustDownload,
+            UpstreamAnswer::NotHere(miss) => return Admission::NotHere(miss),
+        };
         if download.size().is_none() {
-            // The size to compare with is known only when the download's own upstream has answered.
+            // Waits until the running download has its response headers, so that its size can be compared with the size
+            // that the probe has confirmed.
             drop(tokio::time::timeout(self.answer_timeout, download.answered()).await);
         }
-        // A failed download has no bytes to give access to.
-        let is_admitted = download.has_no_bytes() || download.size().is_none_or(|size| size == confirmed);
+        // If the download's size differs from the size that this repository's upstream has confirmed, its bytes must
+        // not be shared. The check is skipped for a download that has failed or found no blob.
+        if !download.has_no_bytes() && download.size().is_some_and(|size| size != confirmed) {
+            return Admission::MustDownload;
+        }
         let reader = AdmittedReader { target: target.clone(), began: looked_up.revision };
-        if is_admitted && download.admit(reader.clone()) {
+        if download.admit(reader.clone()) {
             self.record(&reader).await;
         }
-        UpstreamAnswer::Here(is_admitted)
+        Admission::Admitted
     }
 
-    /// Notes that the blob of a download is stored, and recorded or queued to be recorded.
+    /// Called once a download's blob is in the object store, and its metadata record is written or queued. Updates the
+    /// download and this gateway's in-memory metadata, and records which other repositories may use the blob.
     pub(super) async fn stored(&self, download: &Download, content: AccessibleContent) {
         if let Some(location) = content.location {
-            // Slow readers of the download read the file that is now the stored object.
+            // Keeps the object from being deleted. Slow clients are still reading the download's temporary file, which
+            // has become this object.
             download.spool().keep(self.objects.hold(location.key));
             download.set_storage_result(StorageResult::Stored(location));
         }
@@ -95,15 +119,16 @@ impl ContentAccessChecker {
         self.record_readers(download).await;
     }
 
-    /// Records content access for all admitted readers of a download whose bytes are recorded. They keep it when the
-    /// upstream is unreachable.
+    /// Records in the metadata that the other repositories which shared this download may use the stored blob. They can
+    /// then serve the blob even while their upstream is unreachable.
     pub(super) async fn record_readers(&self, download: &Download) {
         for reader in download.mark_recorded() {
             self.record(&reader).await;
         }
     }
 
-    /// Records content access and returns the recorded content. `None` if that fails.
+    /// Records in the metadata that the repository of `target` may use the stored blob. Returns the blob's record, or
+    /// `None` if recording fails.
     pub(super) async fn record(&self, AdmittedReader { target, began }: &AdmittedReader) -> Option<AccessibleContent> {
         let BlobTarget { view, repository, digest, .. } = target;
         if self.objects.is_full_for(target.requester.group) {
@@ -122,13 +147,13 @@ impl ContentAccessChecker {
             debug!(%error, %digest, "content access could not be recorded: the upstream is asked again next time");
             return None;
         }
-        // Read back, so that the cached content access is the recorded one.
+        // Reads the record back from the metadata store, so that this gateway caches exactly what was stored.
         self.metadata.look_up_at(view, repository, digest, Consistency::Linearizable).await.ok().flatten()
     }
 
     async fn probe(&self, target: &BlobTarget, size: Option<u64>) -> UpstreamAnswer<Option<u64>> {
         let BlobTarget { view, repository, digest, requester, .. } = target;
-        let deadline = Deadline::of(&Requesters::new(requester.clone()), self.answer_timeout);
+        let deadline = Deadline::of_one(requester.clone(), self.answer_timeout);
         blob_requests::probe(&self.client, view, repository, digest, size, &deadline).await
     }
 }

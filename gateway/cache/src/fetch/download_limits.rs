@@ -1,30 +1,30 @@
-//! Limits concurrent downloads. A client download waits only for a slot. A prefetch starts only while few downloads are
-//! running.
+//! Limits concurrent blob downloads. A download for a client starts as soon as the limit allows it. A prefetch starts
+//! only while few downloads are running.
 
 use roadstead_base::limits::concurrency::{Requesters, SourceLimits, SourceSlot};
 use roadstead_proto::configuration::upstream::SourceId;
 use roadstead_proto::limits;
 use tokio::sync::watch;
 
-/// Maximum number of concurrent blob downloads. Further ones wait for a slot. Each uses about 1 MiB besides its
-/// spool, for bytes that are being read, hashed, written or sent to a slow client. Measured: 300 concurrent requests
-/// used 338 MiB, including spools. The start of a fleet needs some dozens of distinct layers.
+/// The maximum number of concurrent blob downloads. Further ones wait. Besides its main buffer, each uses about 1 MiB
+/// for bytes that are being read, hashed, written or sent to a slow client. In a measurement, 300 concurrent requests
+/// used 338 MiB in total. Many machines that start at once typically need only a few dozen distinct layers.
 const DOWNLOADS_MAX: usize = 256;
 
 /// Limits concurrent downloads, which bounds memory however many blobs are requested at once.
 #[derive(Debug)]
 pub(super) struct DownloadLimits {
     leads: SourceLimits,
-    /// Limits downloads that other gateways lead. Separate from those led here: two gateways that follow each other
-    /// with all their slots would deadlock.
+    /// Limits the downloads that this gateway streams from other gateways. Downloads from upstreams have a separate
+    /// limit. With a common one, two gateways could deadlock by each using all of it to wait for the other.
     follows: SourceLimits,
-    /// Number of downloads that hold a slot or wait for one.
+    /// The number of downloads that are running or waiting for the concurrency limit.
     running: watch::Sender<usize>,
 }
 
 /// Permission to download. Dropping it lets the next download start.
 pub(super) struct DownloadSlot {
-    // Declared first, so that the slot is released before the count drops.
+    // Fields are dropped in order, so the concurrency slot is free before the count of running downloads decreases.
     _held: SourceSlot,
     _running: RunningDownload,
 }
@@ -51,18 +51,20 @@ impl Drop for RunningDownload {
 impl DownloadLimits {
     pub(super) fn new() -> Self {
         let leads = SourceLimits::new(DOWNLOADS_MAX, DOWNLOADS_OF_A_GROUP_MAX, limits::DOWNLOADS_OF_A_SOURCE_MAX);
-        // The other gateways may download from the same source with all their slots.
+        // Streaming from other gateways has no stricter limit per group or per upstream. Several gateways may each be
+        // downloading as much as their own limits allow from the same upstream, and this gateway may need all of it.
         let follows = SourceLimits::new(DOWNLOADS_MAX, DOWNLOADS_MAX, DOWNLOADS_MAX);
         Self { leads, follows, running: watch::Sender::new(0) }
     }
 
-    /// Waits for the first slot that one of the clients gets to download from `source`. So a client or group whose
+    /// Waits until the concurrency limits allow a download from the upstream account `source`. All clients that want
+    /// the blob queue, and the download starts when the first of them is admitted. So a client or group whose other
     /// downloads stall does not delay a blob that others request too.
     pub(super) async fn lead(&self, requesters: &Requesters, source: &SourceId) -> DownloadSlot {
         self.take(&self.leads, requesters, source).await
     }
 
-    /// The same for a download that another gateway leads.
+    /// Waits until the concurrency limit allows streaming one more blob from another gateway.
     pub(super) async fn follow(&self, requesters: &Requesters, source: &SourceId) -> DownloadSlot {
         self.take(&self.follows, requesters, source).await
     }
@@ -77,7 +79,7 @@ impl DownloadLimits {
     /// Waits until few enough downloads are running for a prefetch to start.
     pub(super) async fn quiet(&self) {
         let mut running = self.running.subscribe();
-        // `self` holds the sender, so the wait ends only when there is room.
+        // The error is ignored: `wait_for` fails only if the sender is dropped, and `self` owns the sender.
         drop(running.wait_for(|running| *running < limits::PREFETCH_BUSY).await);
     }
 }

@@ -2,32 +2,37 @@
 
 use std::time::Duration;
 
-use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::error::ErrorCode;
+use roadstead_proto::image::digest::DigestMismatch;
 use roadstead_proto::records::story::{Cause, Step};
+use roadstead_storage::error::BodyError;
 use roadstead_upstream::error::{UpstreamDenial, UpstreamFault};
 
-use super::in_flight::error::DownloadError;
+use super::spool::SpoolError;
 
 /// Adds the display name of the upstream to its fault.
 pub(crate) fn upstream_fault(view: &UpstreamView, fault: UpstreamFault) -> FetchError {
     FetchError::Upstream { upstream: view.upstream.settings.name.clone(), fault }
 }
 
-/// Why a fetch returned no content. `Display` is for clients and maintainers, as for [`UpstreamFault`].
+/// Why fetching a manifest or blob failed. The `Display` text contains no internal addresses, so it can be shown to
+/// clients.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum FetchError {
-    /// Every upstream that may answer says "not here".
+    /// All upstreams that may be asked answered that they do not have the content.
     #[error("no upstream of the registry has it")]
     NotFound,
-    /// An upstream delivered a tag before and no longer has it. The upstreams after it are not asked.
+    /// An upstream served this tag before and no longer has it. Upstreams later in the lookup order are not asked, so
+    /// that they cannot take over the name.
     #[error("upstream `{upstream}` delivered it before and does not have it now; no upstream below it is asked")]
     Withdrawn {
         /// Display name of the upstream.
         upstream: String,
     },
-    /// An upstream does not have a tag now. The metadata, which would tell whether it delivered the tag before, is
-    /// unavailable.
+    /// An upstream does not have the tag, and the metadata store cannot be asked whether that upstream served it
+    /// before. Upstreams later in the lookup order are not asked, because they must not take over a tag that it has
+    /// served.
     #[error(
         "upstream `{upstream}` does not have it now, and the metadata does not answer whether it delivered it before; no upstream below it is asked until then"
     )]
@@ -42,9 +47,18 @@ pub enum FetchError {
         upstream: String,
         fault: UpstreamFault,
     },
-    /// A download that the request had joined failed.
-    #[error("the download failed: {0}")]
-    Download(DownloadError),
+    /// The downloaded bytes do not match the digest.
+    #[error("{0}")]
+    Corrupt(Box<DigestMismatch>),
+    /// More bytes arrived than the upstream announced, or than any blob may have.
+    #[error("the blob is larger than {0} bytes")]
+    TooLarge(u64),
+    /// The stated size of a blob differs from the one stated before.
+    #[error("the blob's size changed from {before} to {now} bytes")]
+    SizeChanged { before: u64, now: u64 },
+    /// The local buffer of a download (in memory or in a temporary file) could not be written or read.
+    #[error("this gateway could not keep the download")]
+    Spool(SpoolError),
     /// Another gateway is fetching the content and did not finish in time.
     #[error("another gateway is fetching it and has not finished")]
     Elsewhere,
@@ -53,42 +67,37 @@ pub enum FetchError {
     Abandoned,
 }
 
-impl From<DownloadError> for FetchError {
-    fn from(failure: DownloadError) -> Self {
-        match failure {
-            DownloadError::Upstream { upstream, fault } => Self::Upstream { upstream, fault },
-            DownloadError::Elsewhere => Self::Elsewhere,
-            DownloadError::Abandoned => Self::Abandoned,
-            other => Self::Download(other),
-        }
-    }
-}
-
 impl FetchError {
     /// The error code that determines the HTTP response.
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::NotFound | Self::Withdrawn { .. } => ErrorCode::NotFound,
             Self::Upstream { fault, .. } => fault.code(),
-            Self::Download(_) | Self::Elsewhere | Self::Unconfirmed { .. } => ErrorCode::Unavailable,
             Self::Abandoned => ErrorCode::Internal,
+            _ => ErrorCode::Unavailable,
         }
     }
 
-    /// The error with its cause, which may name internal hosts and addresses. Only for the log and for admins.
+    /// The error message with the underlying cause, which may name internal hosts and addresses. Only for the log and
+    /// for admins.
     pub fn detail(&self) -> String {
         match self {
             Self::Upstream { upstream, fault } => format!("upstream {upstream}: {}", fault.detail()),
-            Self::Download(failure) => format!("the download failed: {}", failure.detail()),
+            Self::Spool(error) => format!("spool: {error}"),
             other => other.to_string(),
         }
     }
 
-    /// The error as a step of a pull.
+    /// Describes the error as a step in the trace of a pull.
     pub fn step(&self) -> Step {
         match self {
             Self::Upstream { upstream, fault } => fault.step(upstream),
-            Self::Download(failure) => failure.step(),
+            Self::Corrupt(_) | Self::TooLarge(_) | Self::SizeChanged { .. } => {
+                Step::failure(Cause::DamagedContent, format!("The upstream sends a damaged blob: {self}."))
+            }
+            Self::Spool(_) => {
+                Step::failure(Cause::Storage, format!("The download fails: {self}.")).with_detail(self.detail())
+            }
             Self::NotFound => Step::failure(Cause::NotFound, "No upstream of the registry has it."),
             Self::Withdrawn { .. } => Step::failure(Cause::NotFound, format!("It is not found: {self}.")),
             Self::Unconfirmed { .. } | Self::Elsewhere | Self::Abandoned => {
@@ -105,27 +114,30 @@ impl FetchError {
         }
     }
 
-    /// Whether the request went in a circle. That depends on the way it came, and says nothing about the content.
+    /// Whether the upstream answered `508 Loop Detected`. That depends on the path that the request took, and says
+    /// nothing about the content.
     pub(crate) fn is_loop(&self) -> bool {
         self.denial().is_some_and(|denial| denial.status == http::StatusCode::LOOP_DETECTED)
     }
 
-    /// Whether an upstream failed to answer. Not if this gateway is the cause: the upstream may have the content.
+    /// Whether the error counts as an outage of the upstream. False for "not found", for an explicit refusal, and for
+    /// an upstream request that failed because of this gateway.
     pub(crate) fn is_fault(&self) -> bool {
         match self {
             Self::NotFound | Self::Withdrawn { .. } | Self::Unconfirmed { .. } => false,
             Self::Upstream { fault, .. } => !fault.is_own() && self.denial().is_none(),
-            Self::Download(_) | Self::Elsewhere | Self::Abandoned => true,
+            _ => true,
         }
     }
 
-    /// Whether a later attempt may well succeed. Otherwise the upstream has given its usual answer, however odd.
+    /// Whether a later attempt is likely to succeed. False if the error is the upstream's normal answer to this
+    /// request, even if that answer is unusual.
     pub(crate) fn is_temporary(&self) -> bool {
         match self {
             Self::Upstream { fault: UpstreamFault::Status { status, .. }, .. } => matches!(status.as_u16(), 502..=504),
             Self::Upstream { fault, .. } => fault.may_be_local() || !fault.applies_to_others(),
             Self::NotFound | Self::Withdrawn { .. } => false,
-            Self::Unconfirmed { .. } | Self::Download(_) | Self::Elsewhere | Self::Abandoned => true,
+            _ => true,
         }
     }
 
@@ -136,11 +148,37 @@ impl FetchError {
 
     /// Whether an upstream caused the error, and not this gateway.
     pub fn is_upstreams(&self) -> bool {
-        use DownloadError::{Corrupt, SizeChanged, TooLarge};
-        if let Self::Upstream { fault, .. } = self {
-            return !fault.is_own();
+        match self {
+            Self::Upstream { fault, .. } => !fault.is_own(),
+            other => other.is_damage(),
         }
-        matches!(self, Self::Download(Corrupt(_) | TooLarge(_) | SizeChanged { .. }))
+    }
+
+    /// Whether downloaded bytes do not match the digest or the size.
+    pub(crate) fn is_damage(&self) -> bool {
+        matches!(self, Self::Corrupt(_) | Self::TooLarge(_) | Self::SizeChanged { .. })
+    }
+
+    /// The label of a failed download, for metrics and the audit log.
+    pub(crate) fn download_outcome(&self) -> &'static str {
+        match self {
+            Self::Corrupt(_) => "corrupt",
+            Self::TooLarge(_) => "too_large",
+            Self::SizeChanged { .. } => "size_changed",
+            Self::Spool(_) => "spool",
+            Self::Elsewhere => "elsewhere",
+            Self::Abandoned => "abandoned",
+            other => other.reason(),
+        }
+    }
+
+    /// Converts to the error type of storage. A digest mismatch is passed on unchanged, so that storage reports a
+    /// rejected body and not an outage.
+    pub(crate) fn into_body_error(self) -> BodyError {
+        match self {
+            Self::Corrupt(mismatch) => mismatch,
+            other => Box::new(other),
+        }
     }
 
     /// Label for metrics and `Cache-Status`.
@@ -151,18 +189,18 @@ impl FetchError {
         }
     }
 
-    /// The cause for the audit log and for explanations. Contains no addresses, because their readers may not be
-    /// allowed to know the internal network.
+    /// Describes the cause for the audit log and for the explanation of a pull. The text contains no addresses, because
+    /// the people who read it may not be allowed to know the internal network.
     pub fn cause(&self) -> String {
         match self {
             Self::Upstream { upstream, fault: UpstreamFault::Denied(denial) } => {
                 format!("{upstream}: {}: {}", denial.code, denial.message)
             }
             Self::Upstream { upstream, fault } => format!("{upstream}: {}", fault.reason()),
-            Self::Download(failure) => failure.reason().to_owned(),
-            Self::NotFound | Self::Withdrawn { .. } | Self::Unconfirmed { .. } | Self::Elsewhere | Self::Abandoned => {
-                self.to_string()
+            Self::Corrupt(_) | Self::TooLarge(_) | Self::SizeChanged { .. } | Self::Spool(_) => {
+                self.download_outcome().to_owned()
             }
+            other => other.to_string(),
         }
     }
 

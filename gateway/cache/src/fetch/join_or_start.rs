@@ -1,4 +1,5 @@
-//! The running downloads of this gateway. Requests for the same blob of a source share one.
+//! The blob downloads that are running on this gateway. Concurrent requests for the same blob from the same upstream
+//! registry share one download.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -6,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use roadstead_base::headers::loop_detection;
 use roadstead_base::telemetry::steps;
-use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::SourceId;
 use roadstead_proto::epoch::FencingToken;
 use roadstead_proto::image::digest::Digest;
@@ -20,7 +21,6 @@ use tokio_util::task::TaskTracker;
 use super::blob_target::BlobTarget;
 use super::coordinator::{Coordination, Coordinator, State};
 use super::error::{FetchError, upstream_fault};
-use super::in_flight::error::DownloadError;
 use super::in_flight::priority::DownloadPriority;
 use super::in_flight::{AdmittedReader, Download};
 use super::spool::{SpoolError, SpoolReader, SpoolSpace};
@@ -29,15 +29,17 @@ use crate::metadata_cache::MetadataCache;
 /// The clients that share a download.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SharedBy {
-    /// Those of all gateways of the region. Only such a download asks for the lease and is stored.
+    /// The clients of all gateways in the region share the download. Only this kind of download takes the cluster-wide
+    /// lease and is written to the object store.
     Region,
-    /// Those of this gateway, because the store fails to read the objects of the blob.
+    /// Only the clients of this gateway share the download. Used when the object store fails to read the stored blob.
     Gateway,
-    /// Those of one repository at this gateway, because its upstream has not confirmed access to the running download.
+    /// Only the clients of one repository on this gateway share the download. Used when the blob is already being
+    /// downloaded for another repository, and the upstream has not confirmed that this repository contains it too.
     Repository,
 }
 
-/// The last part is set for [`SharedBy::Repository`].
+/// Identifies a running download. The upstream and repository are set only for [`SharedBy::Repository`].
 type DownloadKey = (SourceId, Digest, Option<(UpstreamId, RepositoryName)>);
 
 /// Starts downloads and keeps the running ones.
@@ -54,7 +56,7 @@ pub struct RunningDownloads {
 /// A request that takes part in a download.
 pub(super) struct JoinedDownload {
     pub(super) download: Arc<Download>,
-    /// Set if the request has access. Its position is tracked by the spool.
+    /// Reads the downloaded bytes for this request. `None` if the request may not read them yet.
     pub(super) reader: Option<SpoolReader>,
     /// Whether this request started the download.
     pub(super) is_first: bool,
@@ -76,7 +78,7 @@ impl Drop for DownloadGuard {
             self.downloads.metadata.failures.download_damaged(&target.view, target.entry(), cause);
         }
         self.downloads.remove(&self.download);
-        // Takes effect only if the task ended without a result: a final state stays.
+        // Fails the download if its task ended without a result. A download that has a result keeps it.
         self.download.abandon();
         self.download.priority().end();
     }
@@ -110,51 +112,27 @@ impl RunningDownloads {
     }
 
     /// Prepares for the end of the process: prefetches are cancelled, client downloads run to their end.
-    pub(super) fn drain(&self) {
+    pub fn drain(&self) {
         self.coordinator.draining().cancel();
     }
 
-    /// Ends all downloads. One that outlived the session would open another, and take leases with it.
-    pub(super) fn abort(&self) {
+    /// Aborts all downloads at shutdown. A download that kept running would register this gateway with the cluster
+    /// again and acquire new leases.
+    pub fn abort(&self) {
         self.aborted.cancel();
     }
 
-    /// Waits until few enough downloads are running for a prefetch to start.
-    pub(super) async fn quiet(&self) {
+    /// Waits until few enough downloads are running to start a background download (a prefetch or a warm-up).
+    pub async fn quiet(&self) {
         self.coordinator.limits.quiet().await;
     }
 
-    /// The running download of a digest from a source.
+    /// The running download of `digest` from `source` (a remote registry and the account used there), if there is one.
     pub(super) fn find(&self, source: &SourceId, digest: &Digest) -> Option<Arc<Download>> {
         self.running.lock().get(&(source.clone(), *digest, None)).cloned()
     }
 
-    /// The downloads that visible groups have started and that have received bytes, oldest first.
-    pub fn list(&self, is_visible: impl Fn(GroupId) -> bool) -> Vec<roadstead_api::Download> {
-        let mut downloads: Vec<Arc<Download>> = self.running.lock().values().cloned().collect();
-        downloads.retain(|download| is_visible(download.target().requester.group) && download.transferred().0 > 0);
-        downloads.sort_by_key(|download| download.requested_at);
-        let describe = |download: &Arc<Download>| {
-            let BlobTarget { view, repository, digest, size, .. } = download.target();
-            // Readers have no group. If other groups take part, only the accounts of the visible ones are counted.
-            let groups = download.requesters().groups();
-            let visible = groups.iter().filter(|group| is_visible(**group)).count();
-            let clients = if visible == groups.len() { download.clients() } else { visible };
-            roadstead_api::Download {
-                image: repository.to_string(),
-                digest: digest.to_string(),
-                upstream_id: view.upstream.id.0,
-                upstream: view.upstream.settings.name.clone(),
-                received_bytes: download.transferred().0,
-                total_bytes: download.size().or(*size),
-                duration_ms: u64::try_from(download.requested_at.elapsed().as_millis()).unwrap_or(u64::MAX),
-                clients: clients as u64,
-            }
-        };
-        downloads.iter().map(describe).collect()
-    }
-
-    /// Removes a download from the running ones, unless another one has replaced it.
+    /// Removes `download` from the map of running downloads. A newer download of the same blob is left in the map.
     pub(super) fn remove(&self, download: &Arc<Download>) {
         let mut running = self.running.lock();
         for repository in [None, key(download.target(), SharedBy::Repository).2] {
@@ -175,15 +153,16 @@ impl RunningDownloads {
         if self.running.lock().contains_key(&key(target, SharedBy::Region)) {
             return None;
         }
-        // The reader is dropped at once, so that the spool never waits for it.
+        // The prefetch's reader is dropped at once, so that the download never waits for it.
         let joined =
             self.join_or_start(target, DownloadPriority::prefetch(size), SharedBy::Region, unreadable, false).ok()?;
         joined.is_first.then_some(joined.download)
     }
 
-    /// Joins the running download of a digest from a source, or starts one. A client that joins a prefetch turns it into a
-    /// client download. With a copy in another region, the upstream may not be needed, so its circuit breaker is ignored.
-    /// `unreadable` is the missing or damaged object that the download replaces.
+    /// Joins the running download of the blob `target`, or starts one. A client that joins a prefetch turns it into a
+    /// client download. `has_copy` means that another region stores the blob, so the download starts even if the
+    /// upstream's circuit breaker is open. `unreadable` identifies a missing or damaged stored copy, which the download
+    /// replaces.
     pub(super) fn join_or_start(
         self: &Arc<Self>,
         target: &BlobTarget,
@@ -205,11 +184,12 @@ impl RunningDownloads {
                 if !priority.began_as_prefetch() {
                     download.priority().promote();
                 }
-                // What another repository downloads is not shown.
+                // The trace of a request must not reveal that another repository is downloading the blob.
                 if download.target().is_of(view.upstream.id, &target.repository) {
                     trace::step(|| steps::joined_download(&view.upstream.settings.name));
                 }
-                // The spool must not wait for a reader that has no access yet.
+                // A request gets a reader only if its repository may read this download. Otherwise it could slow the
+                // download down, which may have to wait for its slowest reader.
                 let has_access = download.admits(view.upstream.id, &target.repository);
                 let reader = has_access.then(|| download.spool().attach()).flatten();
                 return Ok(JoinedDownload { download: Arc::clone(download), reader, is_first: false });
@@ -221,7 +201,9 @@ impl RunningDownloads {
                 trace::step(|| fault.step(&view.upstream.settings.name));
                 return Err(upstream_fault(view, fault));
             }
-            // A running download holds the lease. It has dropped its beginning, or this repository may not read it.
+            // Only one download of a blob can hold the cluster-wide lease. If `current` is set, a download is already
+            // running that this request cannot join: its first bytes are gone, or this repository may not read it. The
+            // new download then runs without a lease.
             let asks_for_lease = current.is_none() && shared_by == SharedBy::Region;
             let state = if asks_for_lease { State::AcquireLease } else { State::Lead(Coordination::Uncoordinated) };
             let download = Arc::new(Download::new(
@@ -231,7 +213,7 @@ impl RunningDownloads {
                 priority,
                 unreadable,
             ));
-            let reader = download.spool().attach().ok_or(DownloadError::Spool(SpoolError::Passed))?;
+            let reader = download.spool().attach().ok_or(FetchError::Spool(SpoolError::Passed))?;
             running.insert(key, Arc::clone(&download));
             (JoinedDownload { download, reader: Some(reader), is_first: true }, state)
         };
@@ -243,7 +225,7 @@ impl RunningDownloads {
                 std::future::pending::<()>().await;
             }
         };
-        // Made before the task, which may be abandoned before it runs at all.
+        // The guard is created outside the task, so that it also cleans up if the task is dropped before it first runs.
         let guard = DownloadGuard { downloads: Arc::clone(self), download: Arc::clone(&joined.download) };
         self.tasks.spawn(trace::carried(loop_detection::carried(async move {
             let mut span = Span::begin(SpanKind::Internal, || "download".to_owned());
@@ -264,7 +246,7 @@ impl RunningDownloads {
 
     /// Ends a prefetch, unless a client has joined it.
     pub(super) fn abandon_prefetch(&self, download: &Arc<Download>) {
-        // Clients join under the same lock.
+        // Clients join under this lock too, so none can join between the check and the cancellation.
         let mut running = self.running.lock();
         if download.priority().is_prefetch() {
             running.retain(|_, other| !Arc::ptr_eq(other, download));
@@ -272,11 +254,13 @@ impl RunningDownloads {
         }
     }
 
-    /// The bytes of a download for one repository are not stored a second time, but they prove that it has the blob.
+    /// Records that a repository may use a blob that was stored for another repository. Called after the repository has
+    /// downloaded the blob separately, which proves that it contains the blob. The bytes are not stored a second time.
     async fn record_access(&self, download: &Download) {
         let Some(began) = download.began().filter(|_| !download.has_no_bytes()) else { return };
         let reader = AdmittedReader { target: download.target().clone(), began };
-        // A shared download that is still running records its readers when it ends.
+        // If the download that stores the blob is still running, the repository is added to it and recorded when it
+        // ends. Otherwise the repository is recorded now.
         if self.find(&download.source, &download.digest()).is_none_or(|shared| shared.admit(reader.clone())) {
             self.coordinator.access().record(&reader).await;
         }

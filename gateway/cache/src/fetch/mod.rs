@@ -1,8 +1,9 @@
 //! Finds the bytes of a digest: in the object store, in a running download, or by a new download.
 //!
-//! [`manifests`] are fetched whole. [`blobs`] are streamed: a request joins the running download of its blob or starts one, and the
-//! coordinator decides whether the bytes come from the upstream or from another gateway. They are verified on their way into a
-//! [`spool`], which each client reads at its own pace. At the end, [`record`] stores the object and records it in the metadata.
+//! [`manifests`] are fetched whole. [`blobs`] are streamed: a request joins the running download of its blob or starts
+//! one, and the coordinator decides whether the bytes come from the upstream or from another gateway. They are verified
+//! on their way into a buffer, the [`spool`], which each client reads at its own pace. At the end, [`record`] stores
+//! the object and records it in the metadata.
 
 pub mod blob_bytes;
 mod blob_target;

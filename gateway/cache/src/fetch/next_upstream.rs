@@ -1,11 +1,12 @@
-//! When the next upstream of a registry is asked.
+//! Decides when a request falls through to the next upstream in a registry's ordered list.
 //!
-//! This rule keeps images apart that have the same name at several upstreams, so it is here alone. Which upstreams may have a
-//! name at all is decided before, in `roadstead_access::authorization`.
+//! Several upstreams may have different images under the same name. This decision keeps such images apart, so it is
+//! implemented only here. Which upstreams may serve a name at all is decided earlier, in
+//! `roadstead_access::authorization`.
 
 use std::sync::Arc;
 
-use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::configuration::upstream::OnError;
 use roadstead_proto::metadata::MetaError;
 use roadstead_proto::trace;
@@ -14,20 +15,21 @@ use tracing::warn;
 
 use super::error::FetchError;
 
-/// What the requested content is named by.
+/// Whether content is requested by tag or by digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NamedBy {
     /// Each upstream may have other content under this name.
     Tag,
-    /// All upstreams that have it have the same bytes.
+    /// All upstreams that have this digest have the same bytes.
     Digest,
 }
 
 /// Asks upstreams one after the other, until one has the content. `ask` also gets the position of the upstream, from 0.
 ///
-/// After "not here" the next one is asked. After a fault only if it must have the same content: because a digest names it, or
-/// because the operator says so (`on_error = "next"`). After a refusal none is asked, because the next one might serve what
-/// this one forbids.
+/// If an upstream does not have the content, the next one is asked. If an upstream fails, the next one is asked only if
+/// it is sure to have the same content: because a digest names the content, or because the operator says so
+/// (`on_error = "next"`). If an upstream refuses the request, the search ends, because a later upstream might serve the
+/// forbidden content.
 pub(crate) async fn ask_in_order<'a, T, F>(
     named_by: NamedBy,
     upstreams: &'a [Arc<UpstreamView>],
@@ -44,7 +46,8 @@ where
             Err(error) if error.is_fault() && (named_by == NamedBy::Digest || may_be_skipped(view)) => {
                 skipped.get_or_insert(error);
             }
-            // The skipped fault may be the reason why the content was not found.
+            // This upstream no longer has the content. If an earlier upstream failed, that failure is reported instead,
+            // because the earlier upstream may still have it.
             Err(error @ FetchError::Withdrawn { .. }) => return Err(skipped.unwrap_or(error)),
             Err(error) => return Err(error),
         }
@@ -52,13 +55,15 @@ where
     Err(skipped.unwrap_or(FetchError::NotFound))
 }
 
-/// Whether the upstreams after this one have the same images under the same tags.
+/// Whether the next upstream may be asked when this one fails. The operator sets `on_error = "next"` if the later
+/// upstreams have the same images under the same tags.
 pub(crate) fn may_be_skipped(view: &UpstreamView) -> bool {
     view.upstream.settings.on_error == OnError::Next
 }
 
-/// The answer of an upstream that does not have a name now. If it has delivered the name before, or that is unknown, the lookup
-/// ends: another image could take over the name.
+/// Decides whether the next upstream may be asked after the upstream at `position` has answered "not found". Returns an
+/// error if that upstream has served the name in the past, or if this cannot be checked. Otherwise a later upstream
+/// could take over the name with a different image.
 pub(crate) async fn unless_fetched_before<T>(
     upstreams: &[Arc<UpstreamView>],
     position: usize,
@@ -85,7 +90,7 @@ mod tests {
     use roadstead_proto::time::Timestamp;
 
     use super::*;
-    use roadstead_base::metadata::snapshot::UpstreamCredentials;
+    use roadstead_metadata::snapshot::UpstreamCredentials;
     use roadstead_upstream::error::{UpstreamDenial, UpstreamFault};
 
     fn view(on_error: OnError) -> UpstreamView {

@@ -1,4 +1,4 @@
-//! Lets other gateways follow the downloads that this one leads.
+//! The gRPC service through which other gateways read a blob while this gateway downloads it.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -20,9 +20,10 @@ use super::in_flight::{Download, DownloadState, FollowerGuard, ReadLimit, Storag
 use super::join_or_start::RunningDownloads;
 use super::peer::client::FOLLOW_METHOD;
 use super::peer::wire;
-use crate::cluster::leases::Session;
+use crate::cluster::session::Session;
 
-/// Number of events buffered per follower: two, so that the next one is ready when the follower reads.
+/// Number of events buffered for each gateway that reads a download. With two, the next event is ready when that
+/// gateway asks for it.
 const AHEAD: usize = 2;
 
 type FollowEvents = Pin<Box<dyn Stream<Item = Result<pb::FollowEvent, Status>> + Send>>;
@@ -37,7 +38,7 @@ pub struct PeerService {
 }
 
 impl PeerService {
-    /// Finds the download to follow. `None` if this gateway does not run it.
+    /// Finds the download that another gateway wants to read. `None` if it is not running on this gateway.
     fn find(&self, request: &pb::FollowRequest) -> Result<Option<Arc<Download>>, Status> {
         if request.gateway == self.session.gateway().0 {
             return Err(Status::failed_precondition(
@@ -51,7 +52,8 @@ impl PeerService {
         if region != *self.session.region() {
             return Err(Status::failed_precondition("this gateway belongs to another region"));
         }
-        // Prefetches do not follow, so a client of the other gateway reads the blob.
+        // A prefetch is promoted to a client download, because the other gateway calls only when one of its clients
+        // waits for the blob.
         Ok(self.downloads.find(&source, &digest).inspect(|download| download.priority().promote()))
     }
 }
@@ -72,8 +74,13 @@ impl Peer for PeerService {
         let follower = download.follow();
         let (sender, receiver) = mpsc::channel(AHEAD);
         self.tasks.spawn(served(trace, FOLLOW_METHOD, async move {
-            // An error means that the follower has disconnected.
-            let _ = send_events(&download, &follower, request.offset, &sender).await;
+            tokio::select! {
+                last = send_events(&download, &follower, request.offset, &sender) => {
+                    // `send` fails only if the other gateway has disconnected.
+                    let _ = sender.send(message(last.unwrap_or(Pb::Gone(pb::Gone {})))).await;
+                }
+                () = sender.closed() => {}
+            }
             Ok(())
         }));
         let events = futures::stream::unfold(receiver, |mut events| async {
@@ -88,79 +95,59 @@ fn message(event: Pb) -> pb::FollowEvent {
     pb::FollowEvent { event: Some(event) }
 }
 
-struct FollowerLeft;
-
-impl From<mpsc::error::SendError<pb::FollowEvent>> for FollowerLeft {
-    fn from(_: mpsc::error::SendError<pb::FollowEvent>) -> Self {
-        Self
-    }
-}
-
-/// Sends all events to one follower, and the bytes from `offset` on.
+/// Sends the events of a download to another gateway, with the bytes from `offset` on. The final event is returned for
+/// the caller to send. `None` if the download cannot be relayed to its end.
 async fn send_events(
     download: &Arc<Download>,
     follower: &FollowerGuard,
     offset: u64,
     events: &mpsc::Sender<pb::FollowEvent>,
-) -> Result<(), FollowerLeft> {
+) -> Option<Pb> {
     let target = download.target();
     let send = |event: Pb| events.send(message(event));
-    let gone = || Pb::Gone(pb::Gone {});
-    let reader = tokio::select! {
-        can_be_followed = download.decided_to_be_followed() => can_be_followed.then(|| download.spool().attach()).flatten(),
-        () = events.closed() => return Err(FollowerLeft),
-    };
-    let Some(reader) = reader else { return Ok(send(gone()).await?) };
+    if !download.decided_to_be_followed().await {
+        return None;
+    }
+    let reader = download.spool().attach()?;
     let state = tokio::select! {
         state = download.answered() => state,
-        () = events.closed() => return Err(FollowerLeft),
-        () = follower.dismissed() => return Ok(send(gone()).await?),
+        () = follower.dismissed() => return None,
     };
     match state {
         DownloadState::Receiving { .. } | DownloadState::Verified { .. } => {
             let upstream = target.view.upstream.id.0;
             let repository = target.repository.as_str().to_owned();
             let began = download.began().unwrap_or_default().0;
-            send(Pb::Opened(pb::Opened { size: download.size(), upstream, repository, began })).await?;
+            send(Pb::Opened(pb::Opened { size: download.size(), upstream, repository, began })).await.ok()?;
         }
         DownloadState::NotHere(not_here) => {
-            return Ok(
-                send(Pb::NotHere(wire::not_here_to(not_here, target.view.upstream.id, &target.repository))).await?
-            );
+            return Some(Pb::NotHere(wire::not_here_to(not_here, target.view.upstream.id, &target.repository)));
         }
-        DownloadState::Failed(failure) => {
-            return Ok(send(wire::failure_to(&failure).map_or_else(gone, Pb::Failed)).await?);
-        }
-        // The follower finds the location in the metadata.
-        DownloadState::AlreadyStored(_) | DownloadState::Pending => return Ok(send(gone()).await?),
+        DownloadState::Failed(failure) => return wire::failure_to(&failure).map(Pb::Failed),
+        // There are no bytes to relay. The other gateway asks for the lease again, and learns from the response where
+        // the blob is stored.
+        DownloadState::AlreadyStored(_) | DownloadState::Pending => return None,
     }
     let mut bytes = download.stream(reader, offset..u64::MAX, ReadLimit::Received);
     loop {
         let next = tokio::select! {
             next = bytes.next() => next,
-            () = events.closed() => return Err(FollowerLeft),
-            () = follower.dismissed() => return Ok(send(gone()).await?),
+            () = follower.dismissed() => return None,
         };
         match next {
             Some(Ok(piece)) => {
                 follower.count(piece.len());
-                send(Pb::Data(piece)).await?;
+                send(Pb::Data(piece)).await.ok()?;
             }
-            Some(Err(failure)) => {
-                return Ok(send(wire::failure_to(&failure).map_or_else(gone, Pb::Failed)).await?);
-            }
+            Some(Err(failure)) => return wire::failure_to(&failure).map(Pb::Failed),
             None => break,
         }
     }
-    let Some(size) = download.size() else { return Ok(send(gone()).await?) };
-    send(Pb::Verified(pb::Verified { size })).await?;
-    let result = tokio::select! {
-        result = download.storage_result() => result,
-        () = events.closed() => return Err(FollowerLeft),
-    };
-    let location = match result {
+    let size = download.size()?;
+    send(Pb::Verified(pb::Verified { size })).await.ok()?;
+    let location = match download.storage_result().await {
         StorageResult::Stored(location) => Some(location.to_message()),
         StorageResult::Undecided | StorageResult::NotStored => None,
     };
-    Ok(send(Pb::Recorded(pb::Recorded { location })).await?)
+    Some(Pb::Recorded(pb::Recorded { location }))
 }

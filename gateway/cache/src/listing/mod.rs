@@ -1,8 +1,8 @@
-//! Lists of a repository: cached for a minute, requested once for all clients, and served stale while an upstream is
-//! unavailable.
+//! The tag lists and referrer lists of a repository. A list is cached for a minute, requested once for all clients, and
+//! served stale while its upstream is unavailable.
 //!
-//! How many tags and pages an upstream may return is limited in `roadstead_upstream::requests::list_requests`. `roadstead_gateway::pull::tag_list` divides the
-//! list into pages for clients.
+//! How many tags and pages an upstream may return is limited in `roadstead_upstream::requests::list_requests`.
+//! `roadstead_gateway::pull::tag_list` divides the list into pages for clients.
 
 mod referrers;
 mod tags;
@@ -48,12 +48,14 @@ impl Lister {
         }
     }
 
-    /// Applies an announced change of a tag: its repository may be new.
+    /// Called when the metadata reports that a tag has changed. The tag's repository evidently exists, so a cached "not
+    /// found" for its tag list is dropped.
     pub fn tag_changed(&self, tag: &EntryRef, row: &TagEntry) {
         self.tags.forget_missing(&(tag.upstream, row.upstream_epoch, tag.repository.clone()));
     }
 
-    /// Drops the cached lists of an upstream after a purge, or all lists when the metadata watch missed changes.
+    /// Drops the cached tag lists of the upstream `purged`, whose cache was cleared. With `None`, drops all lists,
+    /// which is needed when this gateway has missed change notifications.
     pub fn forget(&self, purged: Option<UpstreamId>) {
         self.tags.forget(purged);
     }

@@ -1,8 +1,9 @@
 //! Referrers of a manifest: signatures, attestations, bills of materials. The list covers all upstreams of the
 //! registry, since referrers may be kept apart from the image.
 //!
-//! The referrers of an upstream are cached as a tag (`Tag::referrers`), like cosign's own tags. Leases, storage and stale copies then
-//! need no second implementation. Only the answer that there is no signature has a table of its own, because it must reserve no name.
+//! The referrers list of an upstream is cached under a tag (`Tag::referrers`), like cosign's signature tags. So the
+//! list is fetched, stored and served stale by the same code as any tag. Only the answer "there is no signature" has a
+//! table of its own: as a tag entry, it would claim the name for that upstream, and later upstreams would not be asked.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,10 +11,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use roadstead_access::authorization::Permit;
 use roadstead_base::headers::cache_status::CacheStatus;
-use roadstead_base::limits::concurrency::Requesters;
-use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, Tag};
+use roadstead_proto::limits;
 use roadstead_proto::offload::offload;
 use roadstead_upstream::error::UpstreamAnswer;
 use roadstead_upstream::requests::deadline::Deadline;
@@ -21,7 +22,6 @@ use roadstead_upstream::requests::{list_requests, referrers_index};
 use tracing::warn;
 
 use super::Lister;
-use super::tags::LISTING_TIMEOUT;
 use crate::fetch::error::{FetchError, upstream_fault};
 use crate::fetch::manifests::entry_of;
 use crate::metadata_cache::RequestKey;
@@ -40,7 +40,7 @@ impl Lister {
     /// The referrers of `subject`, of one artifact type or of all. The list may be empty.
     ///
     /// # Errors
-    /// If no upstream answered, or the one that the subject came from did not.
+    /// If no upstream answered, or if the upstream that delivered the subject did not answer.
     pub async fn referrers(
         &self,
         permit: &Permit,
@@ -62,7 +62,8 @@ impl Lister {
                     status = status.or(part_status);
                     parts.extend(part);
                 }
-                // Without the answer of the upstream that has the image, an empty list could be wrong.
+                // Fail if the upstream that has the image did not answer. It is the most likely one to have referrers,
+                // so the list could wrongly be empty.
                 Err(error) if is_source_known && position == 0 => return Err(error),
                 Err(error) => {
                     warn!(upstream = %view.label, repository = %permit.repository(), %subject, error = error.detail(),
@@ -79,22 +80,24 @@ impl Lister {
         if let ([whole], None) = (&parts[..], artifact_type) {
             return Ok(ReferrersList { index: whole.clone(), status, partial });
         }
-        // This parses megabytes of JSON, so it runs outside the threads that answer pulls, with few merges at a time.
+        // Merging the lists can parse megabytes of JSON, so it runs on a blocking thread, and only a few merges run at
+        // once.
         let _slot = self.unions.take(&permit.requester().key()).await;
         let artifact_type = artifact_type.map(str::to_owned);
         let union = offload(move || referrers_index::union(&parts, artifact_type.as_deref())).await;
-        // Each part was parsed before.
+        // The merge does not fail on bad JSON, because each list was parsed when it was fetched.
         let index = union.ok().and_then(Result::ok).ok_or(FetchError::Abandoned)?;
         Ok(ReferrersList { index, status, partial })
     }
 
-    /// The upstreams, with the source of the subject first, and whether that source is known.
+    /// The upstreams of the registry, with the one that has the subject manifest first. Also returns whether any
+    /// upstream is known to have it.
     async fn subject_first(&self, permit: &Permit, subject: &Digest) -> (Vec<Arc<UpstreamView>>, bool) {
         let registry = permit.registry();
         let repository = permit.repository();
         let looked_up = self.metadata.look_up(registry, repository, subject).await.unwrap_or_default();
         let rank = |view: &Arc<UpstreamView>| {
-            // Recently fetched content may not be recorded in the metadata yet.
+            // The in-memory cache is checked too, because a recently fetched manifest may not be in the metadata yet.
             let was_fetched =
                 looked_up.access(view).is_some() || self.metadata.cached(view, repository, subject).is_some();
             (!was_fetched, !was_fetched && self.metadata.descriptor(view, repository, subject).is_none())
@@ -105,7 +108,8 @@ impl Lister {
         (upstreams, is_source_known)
     }
 
-    /// The list of one upstream, unless it is empty. It is cached as a tag, so that it is stored with its image.
+    /// The referrers list of one upstream; `None` if it has none. The list is cached under a tag, so that it is stored
+    /// with its image.
     async fn of_upstream(
         &self,
         permit: &Permit,
@@ -113,8 +117,8 @@ impl Lister {
         subject: &Digest,
     ) -> Result<(Option<Bytes>, CacheStatus), FetchError> {
         let Some(tag) = Tag::referrers(subject).map(Reference::Tag) else {
-            // No tag has room for this digest, so its list is not cached.
-            let deadline = Deadline::of(&Requesters::new(permit.requester()), LISTING_TIMEOUT);
+            // The digest is too long to form a tag, so its referrers are not cached.
+            let deadline = Deadline::of_one(permit.requester(), limits::LIST_TIMEOUT);
             let answer =
                 list_requests::referrers(&self.client, view, permit.repository(), subject, false, &deadline).await;
             return match answer.map_err(|fault| upstream_fault(view, fault))? {

@@ -1,5 +1,5 @@
-//! The tags of a repository, from the first upstream that has it. Its list is fresh for a minute, then requested again once for all
-//! clients, and stale if the upstream fails.
+//! The tags of a repository, from the first upstream that has the repository. A list is fresh for a minute. After that
+//! it is requested again, once for all clients, and served stale if the upstream fails.
 //!
 //! The list is fetched completely, then sorted and paginated by the gateway, because registries paginate differently.
 
@@ -9,8 +9,8 @@ use std::time::Duration;
 use roadstead_access::authorization::Permit;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::memory::ttl_cache::Remembered;
-use roadstead_base::metadata::snapshot::UpstreamView;
 use roadstead_base::single_flight::{FlightRole, SingleFlight};
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::CredentialId;
@@ -26,13 +26,11 @@ use super::Lister;
 use crate::fetch::error::{FetchError, upstream_fault};
 use crate::fetch::next_upstream::{NamedBy, ask_in_order, unless_fetched_before};
 
-/// Time limit of a whole list, all pages together: less than the minute after which proxies give up.
-pub(super) const LISTING_TIMEOUT: Duration = Duration::from_secs(45);
 /// Bytes of memory for all lists.
 const LISTING_MEMORY: u64 = 16 * 1024 * 1024;
 
 type ListKey = (UpstreamId, Epoch, RepositoryName);
-/// Sorted by bytes, without duplicates.
+/// The tags of a repository, sorted bytewise and without duplicates.
 type Tags = Arc<[Tag]>;
 
 #[derive(Debug, Clone)]
@@ -68,9 +66,10 @@ fn sorted(mut tags: Vec<Tag>) -> Tags {
     tags.into()
 }
 
-/// Lists by upstream and repository.
+/// Caches the tag lists of repositories, separately for each upstream.
 pub(super) struct ListCache {
-    /// Each with the credentials that it was fetched with. After a new password, it is stale.
+    /// The cached lists, each with the credentials that it was fetched with. A list is stale once the credentials have
+    /// changed.
     cached: Remembered<ListKey, (UpstreamAnswer<Tags>, CredentialId)>,
     /// Recent failures, so that a client that asks in a loop does not cause upstream requests in a loop.
     failures: Remembered<(ListKey, CredentialId), FetchError>,
@@ -85,7 +84,7 @@ impl ListCache {
     pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
         let weigh = |_: &ListKey, (answer, _): &(UpstreamAnswer<Tags>, CredentialId)| {
             let tags = if let UpstreamAnswer::Here(tags) = answer { &tags[..] } else { &[] };
-            // A tag is a reference-counted string: its text, two counters and the pointer to it.
+            // The 32 bytes are the overhead of a reference-counted string: two counters and a fat pointer.
             let content: usize = tags.iter().map(|tag| tag.as_str().len() + 32).sum();
             u32::try_from(content + OVERHEAD).unwrap_or(u32::MAX)
         };
@@ -100,7 +99,7 @@ impl ListCache {
         self.failures.remove_if(|(list, _)| is_purged(list));
     }
 
-    /// Forgets that an upstream does not have a list.
+    /// Drops the cached answer for a repository if that answer is "not found".
     pub(super) fn forget_missing(&self, list: &ListKey) {
         if let Some((UpstreamAnswer::NotHere(_), _)) = self.cached.get(list) {
             self.cached.remove(list);
@@ -120,14 +119,14 @@ impl ListCache {
         if let Some((answer, _)) = self.cached.get(&list).filter(|cached| cached.1 == credential) {
             return Ok((answer, CacheStatus::Hit));
         }
-        // An expired list may be served, but not an expired "not here".
+        // An expired tag list may be served if the upstream fails. An expired "not found" is never served.
         let stale = || {
             let cached = self.cached.last(&list).filter(|cached| matches!(cached.answer.0, UpstreamAnswer::Here(_)))?;
             let by = self.clock.monotonic().since(cached.until());
             (by < view.upstream.settings.stale_if_error).then_some((cached.answer.0, by))
         };
         let fetch = |requesters| {
-            let deadline = Deadline::of(&requesters, LISTING_TIMEOUT);
+            let deadline = Deadline::of(&requesters, limits::LIST_TIMEOUT);
             let client = Arc::clone(client);
             let view = Arc::clone(view);
             let cached = self.cached.clone();
@@ -152,7 +151,8 @@ impl ListCache {
         };
         let error = match self.failures.get(&key) {
             Some(error) => error,
-            // A request with a stale list stops waiting. The fetch continues, so that a slow upstream can still answer.
+            // A request that can fall back to a stale list waits only until `UPSTREAM_STALE_DEADLINE`. The fetch
+            // continues in the background, so that a slow upstream can still refresh the list.
             None => tokio::select! {
                 biased;
                 fetched = self.flights.run_for(permit.requester(), key.clone(), fetch) => match fetched {

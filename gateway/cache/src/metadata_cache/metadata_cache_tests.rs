@@ -1,6 +1,6 @@
 //! Tests what the metadata cache keeps, and for how long.
 
-use roadstead_base::metadata::snapshot::UpstreamCredentials;
+use roadstead_metadata::snapshot::UpstreamCredentials;
 use roadstead_proto::clock::ManualClock;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
@@ -82,7 +82,6 @@ fn an_eviction_drops_only_its_own_rows_also_if_they_arrive_late() {
         size: 1,
         media_type: MediaType::octet_stream(),
         kind: ContentKind::Blob,
-        sha1: None,
         created_at: NOW,
         create_revision: Revision(1),
         upstream_epoch: view.upstream.epoch,

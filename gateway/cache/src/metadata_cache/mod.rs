@@ -1,9 +1,10 @@
 //! Caches rows of the metadata in memory. Rows are read on demand; the metadata stays authoritative.
 //!
-//! Keys contain the upstream's epoch. So a change of its URL or user name, or a purge of its cache, invalidates all
-//! earlier rows at the moment when the configuration snapshot is replaced.
+//! Keys contain the upstream's *epoch*, a number that changes when its URL or user name changes or its cache is cleared
+//! (a *purge*). So all older rows become invalid as soon as the gateway applies the new configuration.
 //!
-//! A purge also begins a new generation: a response that was requested in an earlier one is served to its client, and not cached.
+//! A purge also increments a counter, the cache *generation*. A response that was requested before the increment is
+//! served to its client, but not cached.
 
 mod recent_failures;
 mod rows;
@@ -32,17 +33,18 @@ pub use self::rows::{AccessibleContent, DigestLookup};
 use self::rows::{ContentKey, content_key};
 pub use self::tags::{CachedTag, TagAnswers};
 use roadstead_base::memory::bounded_cache::Cache;
-use roadstead_base::metadata::snapshot::{RegistryView, UpstreamView};
+use roadstead_metadata::snapshot::{RegistryView, UpstreamView};
 
-/// Rows of metadata in memory (tags, content access): some 300 bytes each.
+/// Capacity of each in-memory cache of metadata rows. A row takes about 300 bytes.
 const METADATA_ROWS_IN_MEMORY: u64 = 100_000;
 
-/// Counts the purges and evictions that this gateway has received. A row that was requested in an earlier generation is not kept
-/// if one of them may have removed it.
+/// A counter that grows whenever this gateway learns that cache entries were deleted, on request or by eviction. A read
+/// of the metadata notes the value before it begins. Its result is not cached if a later deletion may have removed the
+/// row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct CacheGeneration(u64);
 
-/// Caches rows of the metadata; see the module documentation.
+/// Caches rows of the metadata in memory: tags, descriptors, and which repository may use which stored content.
 pub struct MetadataCache {
     meta: Arc<dyn MetaStore>,
     region: RegionId,
@@ -50,39 +52,35 @@ pub struct MetadataCache {
     content: Cache<ContentKey, AccessibleContent>,
     descriptors: Cache<ContentKey, Descriptor>,
     tags: Cache<(UpstreamId, RepositoryName, Tag), CachedTag>,
-    /// Recent responses of upstreams without content.
+    /// Recent "not found" responses and faults of upstreams.
     pub failures: RecentFailures,
-    /// Repositories with at least one known manifest. A tag that is new here may name one of them.
+    /// Repositories with at least one cached manifest. An unknown tag of such a repository may point to a cached
+    /// manifest, so a HEAD request is tried before a GET.
     repositories: Cache<(UpstreamId, Epoch, RepositoryName), ()>,
     generation: AtomicU64,
-    /// The generation that the last purge began.
+    /// The value of the `generation` counter right after this cache was last cleared completely.
     purged_in: AtomicU64,
-    /// The same for the eviction of each entry.
+    /// For each recently evicted entry, the value of the `generation` counter right after its eviction. Reads that
+    /// began earlier must not cache the entry again.
     evicted_in: Cache<ContentKey, u64>,
-    /// Objects that are missing, damaged or about to be deleted. Their recorded locations are ignored until other objects
-    /// replace them.
+    /// Objects that are missing, damaged or about to be deleted. Their recorded locations are ignored until other
+    /// objects replace them.
     unreadable: Cache<ObjectKey, ()>,
 }
 
 impl MetadataCache {
     pub fn new(meta: Arc<dyn MetaStore>, region: RegionId, clock: Arc<dyn Clock>) -> Self {
-        fn rows<K, V>() -> Cache<K, V>
-        where
-            K: std::hash::Hash + Eq + Send + Sync + 'static,
-            V: Clone + Send + Sync + 'static,
-        {
-            Cache::new(METADATA_ROWS_IN_MEMORY)
-        }
-        // As many as there are locations in memory.
+        // Same capacity as the row caches, so that every object whose location is in memory can be marked as
+        // unreadable.
         let unreadable = Cache::new(METADATA_ROWS_IN_MEMORY);
         let repositories = Cache::new(limits::TOKENS_IN_MEMORY);
         let generation = AtomicU64::new(0);
         Self {
             meta,
             region,
-            content: rows(),
-            descriptors: rows(),
-            tags: rows(),
+            content: Cache::new(METADATA_ROWS_IN_MEMORY),
+            descriptors: Cache::new(METADATA_ROWS_IN_MEMORY),
+            tags: Cache::new(METADATA_ROWS_IN_MEMORY),
             failures: RecentFailures::new(Arc::clone(&clock)),
             clock,
             repositories,
@@ -97,12 +95,14 @@ impl MetadataCache {
         CacheGeneration(self.generation.load(Ordering::SeqCst))
     }
 
-    /// The generation that the last purge began. Requests share a lookup while it stays the same.
+    /// A number that changes whenever this cache is cleared. It is part of the key under which concurrent requests
+    /// share a lookup, so that a request never joins a lookup that began before the cache was cleared.
     pub fn last_purge(&self) -> CacheGeneration {
         CacheGeneration(self.purged_in.load(Ordering::SeqCst))
     }
 
-    /// Content that is known without a read of the metadata.
+    /// Where a digest is stored, and the record that lets the repository use it. Looks only in memory. `None` if the
+    /// row is not there, or if the stored object is known to be unreadable.
     pub fn cached(
         &self,
         view: &UpstreamView,
@@ -116,7 +116,8 @@ impl MetadataCache {
         }
     }
 
-    /// The recorded object of a digest, also if it is unreadable.
+    /// The key under which a digest is stored, if the row is in memory. The key is returned even if the object is known
+    /// to be unreadable.
     pub fn recorded_object(
         &self,
         view: &UpstreamView,
@@ -126,13 +127,14 @@ impl MetadataCache {
         Some(self.content.get(&content_key(view, repository, digest))?.location?.key)
     }
 
-    /// The content access of an entry's repository, if it is in memory.
+    /// The record that an entry's repository may use a digest, if that record is in memory.
     pub fn access(&self, entry: &EntryRef, epoch: Epoch, digest: &Digest) -> Option<ContentAccess> {
         let key = ContentKey { upstream: entry.upstream, epoch, repository: entry.repository.clone(), digest: *digest };
         Some(self.content.get(&key)?.access)
     }
 
-    /// Keeps content access that was just recorded or read.
+    /// Caches where a digest is stored and that the repository may use it. The caller has just written this to the
+    /// metadata, or read it from there.
     pub fn insert(
         &self,
         view: &UpstreamView,
@@ -146,7 +148,8 @@ impl MetadataCache {
         self.content.insert(content_key(view, repository, digest), content);
     }
 
-    /// Keeps a row that was requested in `generation`, unless it may have been removed since.
+    /// Like `insert`, but does not keep the row if the cache was cleared or the entry was evicted since `generation`
+    /// was read.
     pub fn insert_if_current(
         &self,
         generation: CacheGeneration,
@@ -156,7 +159,7 @@ impl MetadataCache {
         content: AccessibleContent,
     ) {
         self.insert(view, repository, digest, content);
-        // Checked after the insertion, so that a concurrent purge is not missed.
+        // The check comes after the insertion, so that it also catches a concurrent clearing of the cache.
         let key = content_key(view, repository, digest);
         if generation.0 < self.purged_in.load(Ordering::SeqCst).max(self.evicted_in.get(&key).unwrap_or_default()) {
             self.content.remove(&key);
@@ -172,17 +175,19 @@ impl MetadataCache {
         self.unreadable.insert(object, ());
     }
 
-    /// Drops the rows of an object that another one has replaced.
+    /// Drops the cached rows that point to an object, after another object has replaced it.
     pub fn forget_object(&self, object: ObjectKey) {
         let is_stored_there =
             |content: &AccessibleContent| content.location.is_some_and(|location| location.key == object);
-        // This scans all rows in memory, which is rare: few results arrive late, and fewer are rejected.
+        // This scans all rows in memory. That is acceptable because it is rare: it happens only when the metadata does
+        // not accept the object of a delayed write.
         for entry in self.content.iter().filter(|entry| is_stored_there(&entry.1)) {
             self.content.remove(&entry.0);
         }
     }
 
-    /// Has an object deleted, unless a location names it.
+    /// Schedules the deletion of a stored object. The metadata ignores the request if the object is the current copy of
+    /// its digest.
     pub async fn retire(&self, object: SizedObject) -> Result<(), MetaError> {
         let region = self.region.clone();
         self.meta.propose(Command::RetireObjects { region, objects: vec![object] }).await.map(drop)
@@ -193,7 +198,8 @@ impl MetadataCache {
         self.unreadable.contains_key(object)
     }
 
-    /// Keeps the descriptors of a manifest's children.
+    /// Caches the descriptors that a manifest contains: those of its config and layers, or of the manifests in an
+    /// index.
     pub fn insert_children(&self, view: &UpstreamView, repository: &RepositoryName, children: &[Descriptor]) {
         for child in children {
             self.descriptors.insert(content_key(view, repository, &child.digest), child.clone());
@@ -210,8 +216,8 @@ impl MetadataCache {
         self.look_up_among(&registry.upstreams, repository, digest, Consistency::Local).await
     }
 
-    /// The same for some upstreams, in their order. Only a linearizable read is sure to see what other gateways
-    /// recorded before this one got its lease.
+    /// Reads the rows of a digest from the metadata, for the upstreams in `views`. Only a linearizable read is sure to
+    /// see everything that other gateways have written before.
     pub async fn look_up_among(
         &self,
         views: &[Arc<UpstreamView>],
@@ -240,9 +246,12 @@ impl MetadataCache {
             }
             if let (Some(access), Some(location)) = (access, response.location) {
                 let content = AccessibleContent { access, location: Some(location) };
-                // Also kept if the object is unreadable, because the download that replaces it has to name it.
+                // The row is cached even if its object is unreadable, because the download that replaces the object has
+                // to name it.
                 self.insert_if_current(generation, view, repository, digest, content.clone());
-                lookup.known.extend(unreadable.is_none().then(|| (Arc::clone(view), content)));
+                if unreadable.is_none() {
+                    lookup.known.push((Arc::clone(view), content));
+                }
             } else if row.may_share && response.location.is_some() && unreadable.is_none() {
                 lookup.may_share.push(row.upstream);
             }
@@ -264,12 +273,13 @@ impl MetadataCache {
         Ok(lookup.known.pop().map(|(_, content)| content))
     }
 
-    /// How a manifest of an upstream names a digest, as far as this gateway has seen or looked up.
+    /// Looks in memory for the descriptor of `digest`, as found in a manifest of this upstream and repository.
     pub fn descriptor(&self, view: &UpstreamView, repository: &RepositoryName, digest: &Digest) -> Option<Descriptor> {
         self.descriptors.get(&content_key(view, repository, digest))
     }
 
-    /// Whether a repository has a digest, or a manifest that names it, as far as this gateway has seen or looked up.
+    /// Whether `digest` is known to belong to the repository: it is cached for the repository, or a manifest of the
+    /// repository refers to it. Looks only in memory.
     pub fn knows(&self, registry: &RegistryView, repository: &RepositoryName, digest: &Digest) -> bool {
         let at = |view: &UpstreamView| {
             self.cached(view, repository, digest).is_some() || self.descriptor(view, repository, digest).is_some()
@@ -277,8 +287,9 @@ impl MetadataCache {
         registry.upstreams.iter().any(|view| at(view))
     }
 
-    /// The upstreams to ask for a digest: first those whose manifests name it or that have delivered it. The others follow, because
-    /// a manifest of one upstream must not hide what another one has.
+    /// Orders the upstreams to ask for a digest. An upstream comes first if one of its manifests refers to the digest,
+    /// or if it has served the digest before. The others are still included, because a manifest of one upstream must
+    /// not hide content of another.
     pub fn likely_first(
         &self,
         registry: &RegistryView,
@@ -293,12 +304,13 @@ impl MetadataCache {
         views
     }
 
-    /// A tag of an upstream, as far as it is known without a read of the metadata. From now on it receives announced changes.
+    /// What is known in memory about a tag at an upstream. An unknown tag gets an empty entry, so that changes
+    /// announced by the metadata are applied to it from now on.
     pub fn tag(&self, view: &UpstreamView, repository: &RepositoryName, tag: &Tag) -> CachedTag {
         self.tags.get_or_default(&(view.upstream.id, repository.clone(), tag.clone()))
     }
 
-    /// Applies an announced change of a tag.
+    /// Updates a tag in memory after the metadata has notified this gateway of a change.
     pub fn tag_changed(&self, entry: EntryRef, row: TagEntry) {
         if row.gone_since.is_none() {
             self.failures.forget_tag(&entry);
@@ -336,7 +348,8 @@ impl MetadataCache {
         Ok(())
     }
 
-    /// A tag at each upstream of a registry, updated from the metadata if that is available.
+    /// Returns what is known about a tag at each upstream of a registry. The entries are refreshed from the metadata
+    /// first, if it is available.
     pub async fn read_tags(
         &self,
         registry: &RegistryView,
@@ -349,7 +362,8 @@ impl MetadataCache {
             futures::future::join_all(tags.iter().map(|one| self.read_tag(one, repository, tag, Consistency::Local)));
         let (entries, route) = tokio::join!(entries, self.route(registry, repository, tag, Consistency::Local));
         let (Some(route), id) = (route, registry.registry.id) else { return tags };
-        // Without its entry, it is unknown whether an upstream has delivered the tag since.
+        // `route` records which upstream served the tag and which ones did not have it. It is applied only to upstreams
+        // whose tag entry could be read, because the others may have got the tag since.
         for ((view, cached), _) in tags.iter().zip(entries).filter(|(_, read)| read.is_ok()) {
             let known = cached.get(id).absence.map(|(absence, routing)| (routing, absence.asked_at));
             let absence = route.not_here.iter().find(|absence| absence.upstream == view.upstream.id);
@@ -365,7 +379,8 @@ impl MetadataCache {
         tags
     }
 
-    /// The recorded route of a registry to a tag. `None` also if the metadata is unavailable.
+    /// Reads from the metadata which upstream of a registry serves a tag, and which upstreams before it in the order
+    /// did not have the tag. `None` if nothing is recorded, or if the metadata is unavailable.
     pub async fn route(
         &self,
         registry: &RegistryView,
@@ -380,7 +395,8 @@ impl MetadataCache {
         self.meta.tag(&key, consistency).await.ok()?.route
     }
 
-    /// Records a route that no request to its upstream has led to.
+    /// Writes to the metadata which upstream serves a tag in a registry. Normally this is written together with an
+    /// upstream's answer. This call covers tags that were served from the cache or from Docker Hub's `library/…`.
     pub async fn record_route(&self, key: TagKey, route: Route) {
         if let Err(error) = self.meta.propose(Command::RecordRoute(key, route)).await {
             tracing::debug!(%error, "the route to a tag was not recorded: other gateways ask the upstreams again");
@@ -398,7 +414,8 @@ impl MetadataCache {
         self.meta.fetched_from(view.upstream.id, repository, Consistency::Local).await
     }
 
-    /// Drops the rows of evicted entries, and no others: a store at its budget evicts all day.
+    /// Drops the cached rows of evicted entries. Other rows stay, because a full store evicts continually and clearing
+    /// the whole cache each time would defeat it.
     pub fn forget_evicted(&self, entries: &[EntryRef], view_of: impl Fn(UpstreamId) -> Option<Arc<UpstreamView>>) {
         let generation = self.generation.fetch_add(1, Ordering::SeqCst) + 1;
         for EntryRef { upstream, repository, reference } in entries {
@@ -410,7 +427,8 @@ impl MetadataCache {
         }
     }
 
-    /// Drops all rows after a purge or missed changes. These are rare, and a dropped row costs one read.
+    /// Drops all cached rows. Called when cache entries were deleted on request, or when this gateway has missed change
+    /// notifications. Both are rare, and each dropped row costs only one read of the metadata.
     pub fn forget(&self) {
         self.purged_in.fetch_max(self.generation.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
         self.content.clear();

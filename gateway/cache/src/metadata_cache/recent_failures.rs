@@ -1,4 +1,4 @@
-//! Recent responses of upstreams without content: "not here" and faults. Also objects that the store has not answered.
+//! Remembers recent failures: upstreams that answered "not found" or failed, and stored objects whose read timed out.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::memory::ttl_cache::{Remembered, Timed};
-use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::cache::entry::{ContentKind, EntryRef, ObjectKey};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::UpstreamId;
@@ -18,29 +18,33 @@ use roadstead_proto::limits;
 use roadstead_proto::time::{Monotonic, Timestamp};
 use roadstead_upstream::error::{UpstreamFault, UpstreamMiss};
 
-/// How long other upstreams are asked first for a blob whose download has failed: longer than clients retry.
-const FAILED_DOWNLOAD_TTL: Duration = Duration::from_secs(10 * 60);
+/// After a blob download from one upstream has failed, other upstreams are asked first for this long. This is longer
+/// than clients keep retrying.
+const FAILED_DOWNLOAD_TTL: Duration = Duration::from_mins(10);
 
-/// How long a blob is not downloaded after it has arrived damaged for the first time, the second time, and so on. Once may be an accident
-/// on the way.
+/// How long a blob is not downloaded again after it has arrived damaged for the first time, the second time, and so on.
+/// There is no pause after the first time, which may be a transmission error.
 const DAMAGE_PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(5), Duration::from_secs(30)];
 
-/// How long a deleted image is reported: longer than a change of the raft leader takes.
+/// When a gateway finds that an upstream has deleted an image, it repeats the news in its keep-alive messages for this
+/// long. This is longer than a change of the raft leader takes.
 const DELETION_REPORTED_FOR: Duration = Duration::from_secs(5);
-/// Most repositories with deleted images in one report.
+/// Maximum number of repositories with images deleted upstream that one keep-alive message reports.
 const REPORTED_DELETIONS_MAX: usize = 16;
 
-/// A read of the store that fails after this time has timed out.
+/// A read of the object store that fails after at least this long counts as timed out.
 const SILENCE: Duration = Duration::from_secs(4);
-/// How long such an object is not read again: longer than a pull takes to get it from the upstream.
+/// How long a stored object is not read again after a read of it has timed out. This is longer than a pull takes to get
+/// the content from the upstream.
 const SILENT_OBJECT_TTL: Duration = Duration::from_secs(15);
 
-/// A request for a manifest or blob.
+/// Identifies a request to an upstream for a manifest or blob. Failures are remembered under this key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct RequestKey {
     pub entry: EntryRef,
     pub kind: ContentKind,
-    /// Whether a manifest of the upstream names the digest. Such a manifest disproves an earlier "not here".
+    /// Whether a cached manifest of the upstream refers to the digest. This is part of the key, so that a "not found"
+    /// from before that manifest was fetched no longer applies.
     pub is_named: bool,
 }
 
@@ -50,26 +54,30 @@ impl RequestKey {
     }
 }
 
-/// A response without content.
+/// Why an upstream returned no content: `Ok` if it does not have the content, `Err` if it failed.
 type Failure = Result<UpstreamMiss, UpstreamFault>;
 
 /// Remembers which upstreams recently did not have a manifest or blob, or failed.
 pub struct RecentFailures {
     pub(super) entries: Remembered<RequestKey, ((Epoch, CredentialId), Failure)>,
-    /// When an upstream last did not have content that a manifest of this repository names.
+    /// For each repository, when its upstream last lacked content that a cached manifest refers to. This indicates that
+    /// the upstream has deleted an image.
     deleted_images: Cache<(UpstreamId, RepositoryName), Timestamp>,
-    /// The content that this gateway has recently found missing in this way. The other gateways learn of it.
+    /// The content that this gateway has recently found deleted at an upstream. It is reported to the other gateways.
     reported: Mutex<Vec<Timed<EntryRef>>>,
-    /// Whether there are any. Nearly always false, so that warm pulls need no lookup.
+    /// Whether `deleted_images` has any entries. This is nearly always false, which saves cached pulls a lookup in that
+    /// map.
     has_deleted_images: AtomicBool,
     downloads: Remembered<EntryRef, Monotonic>,
-    /// Blobs that have arrived damaged. With the index of their pause, its beginning, and the cause.
+    /// Blobs that have arrived damaged, each with an index into `DAMAGE_PAUSES`, the start of that pause, and the
+    /// cause.
     damaged: Remembered<(EntryRef, Epoch), (usize, Monotonic, String)>,
     silent_objects: Remembered<ObjectKey, ()>,
     clock: Arc<dyn Clock>,
 }
 
-/// A response applies only while this stays the same.
+/// Identifies the address and credentials of an upstream. A remembered response applies only while this value stays the
+/// same.
 fn account(view: &UpstreamView) -> (Epoch, CredentialId) {
     (view.upstream.epoch, view.source.credential)
 }
@@ -106,14 +114,15 @@ impl RecentFailures {
         self.damaged.insert(key, (pause, self.clock.monotonic(), cause), FAILED_DOWNLOAD_TTL);
     }
 
-    /// The fault to answer with, without a download, if a blob has just arrived damaged again.
+    /// The error to return instead of downloading a blob that has repeatedly arrived with a wrong digest. `None` once
+    /// the pause after the last such download is over.
     pub fn repeated_damage(&self, view: &UpstreamView, blob: &EntryRef) -> Option<UpstreamFault> {
         let (pause, at, cause) = self.damaged.get(&(blob.clone(), view.upstream.epoch))?;
         (self.clock.monotonic().since(at) < DAMAGE_PAUSES[pause]).then_some(UpstreamFault::Damaged(cause))
     }
 
-    /// Notes that a read of an object has failed after this time. The store may answer all other requests, so that its circuit breaker
-    /// stays closed.
+    /// Notes that a read of an object has failed after `took`. An object whose read timed out is avoided for a while.
+    /// The store's circuit breaker does not cover this case, because the store may answer all other requests.
     pub fn read_failed(&self, object: ObjectKey, took: Duration) {
         if took >= SILENCE {
             self.silent_objects.insert(object, (), SILENT_OBJECT_TTL);
@@ -130,7 +139,7 @@ impl RecentFailures {
         self.downloads.get(blob)
     }
 
-    /// When a repository was last found to have a cached manifest of a deleted image.
+    /// When an upstream was last found to have deleted content that a cached manifest of this repository refers to.
     pub fn image_deleted_at(&self, view: &UpstreamView, repository: &RepositoryName) -> Option<Timestamp> {
         if !self.has_deleted_images.load(Ordering::Relaxed) {
             return None;
@@ -138,13 +147,13 @@ impl RecentFailures {
         self.deleted_images.get(&(view.upstream.id, repository.clone()))
     }
 
-    /// Notes that an upstream no longer has content that one of its manifests names.
+    /// Notes that an upstream no longer has a blob or manifest that one of its cached manifests refers to.
     pub fn image_deleted(&self, content: &EntryRef) {
         self.deleted_images.insert((content.upstream, content.repository.clone()), self.clock.now());
         self.has_deleted_images.store(true, Ordering::Relaxed);
     }
 
-    /// Such content that this gateway has found recently, for the other gateways.
+    /// The content that this gateway has recently found deleted at upstreams, for its report to the other gateways.
     pub fn deleted_content(&self) -> Vec<EntryRef> {
         let mut reported = self.reported.lock();
         let now = self.clock.monotonic();
@@ -162,7 +171,7 @@ impl RecentFailures {
         reported.truncate(REPORTED_DELETIONS_MAX);
     }
 
-    /// Remembers a response that has just arrived.
+    /// Remembers that an upstream has just answered a request with "not found", or has failed.
     pub fn insert(&self, view: &UpstreamView, key: RequestKey, failure: Failure) {
         if key.is_named && failure.is_ok() {
             self.image_deleted(&key.entry);
@@ -172,12 +181,13 @@ impl RecentFailures {
         self.entries.insert(key, (account(view), failure), time);
     }
 
-    /// The recent response to a request.
+    /// The remembered "not found" or failure for a request, unless the upstream's address or credentials have changed
+    /// since.
     pub fn get(&self, view: &UpstreamView, key: &RequestKey) -> Option<Failure> {
         self.entries.get(key).filter(|(then, _)| *then == account(view)).map(|(_, failure)| failure)
     }
 
-    /// Forgets the response for a tag that the upstream has delivered since.
+    /// Forgets the remembered "not found" or failure for a tag, so that its upstream is asked again.
     pub fn forget_tag(&self, entry: &EntryRef) {
         self.entries.remove(&RequestKey::of_tag(entry.clone()));
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::cache::entry::{BlobLocation, ContentAccess};
 use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
 use roadstead_proto::epoch::{Epoch, FencingToken, Revision};
@@ -26,33 +26,35 @@ pub(super) fn content_key(view: &UpstreamView, repository: &RepositoryName, dige
     }
 }
 
-/// Content that an upstream serves in a repository, with its location.
+/// A cached blob or manifest: the record that a repository of an upstream may use it, and where it is stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessibleContent {
     pub access: ContentAccess,
-    /// `None` if the bytes are in memory only.
+    /// Where the content is in the object store. `None` if it is only in memory.
     pub location: Option<BlobLocation>,
 }
 
 /// The metadata's rows about a digest, for the upstreams of a registry.
 #[derive(Debug, Default)]
 pub struct DigestLookup {
-    /// The upstreams with content access, and the location of the content.
+    /// The upstreams for which the metadata says that the repository may use the stored content. Each comes with that
+    /// record and the content's location.
     pub known: Vec<(Arc<UpstreamView>, AccessibleContent)>,
-    /// The upstreams without content access that may use the stored content once they confirm that they have it.
+    /// The upstreams that are not yet known to have the content. Their repository may use the stored copy once a
+    /// request to the upstream confirms that it has the digest.
     pub may_share: Vec<UpstreamId>,
-    /// The size of the stored content, even if no upstream has access to it.
+    /// The size of the stored content, even if it was stored for another upstream or repository.
     pub stored_size: Option<u64>,
-    /// The token of the stored object if it is known to be unreadable. It is then not part of `known`.
+    /// Identifies the stored object if it is known to be missing or damaged. `known` is then empty.
     pub unreadable: Option<FencingToken>,
     /// Copies in other regions.
     pub elsewhere: OtherRegions,
-    /// The revision that these rows were read at.
+    /// The revision of the metadata at which these rows were read.
     pub revision: Revision,
 }
 
 impl DigestLookup {
-    /// The content access of an upstream to an object of any region.
+    /// The record that an upstream may use the digest, whether the content is stored in this region or in another one.
     pub fn access(&self, view: &UpstreamView) -> Option<&ContentAccess> {
         let here = self.known.iter().map(|(view, content)| (view, &content.access));
         let mut all = here.chain(self.elsewhere.with_access.iter().map(|(view, access)| (view, access)));

@@ -7,9 +7,9 @@ use futures::future::BoxFuture;
 use roadstead_access::authorization::Permit;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::limits::concurrency::Requesters;
-use roadstead_base::metadata::snapshot::UpstreamView;
 use roadstead_base::single_flight::SingleFlight;
 use roadstead_base::telemetry::steps;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::cache::entry::ContentKind;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
@@ -22,7 +22,17 @@ use super::result::{LookupKey, ResolveResult, Resolved, joined_result};
 use crate::fetch::error::FetchError;
 use crate::fetch::manifests::{Manifests, entry_of};
 use crate::fetch::next_upstream::{NamedBy, ask_in_order};
+use crate::fetch::record::Supersedes;
 use crate::metadata_cache::{AccessibleContent, DigestLookup, MetadataCache, RequestKey};
+
+/// Why a manifest is looked up.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Fetch,
+    /// The gateway fetches the manifest on its own initiative, not for a client. A failure is not counted by the
+    /// upstream's circuit breaker.
+    Probe,
+}
 
 pub(super) struct DigestResolver {
     metadata: Arc<MetadataCache>,
@@ -45,7 +55,7 @@ impl DigestResolver {
         })
     }
 
-    pub(super) async fn resolve(self: &Arc<Self>, permit: &Permit, digest: &Digest, is_probe: bool) -> ResolveResult {
+    pub(super) async fn resolve(self: &Arc<Self>, permit: &Permit, digest: &Digest, purpose: Purpose) -> ResolveResult {
         for view in &permit.registry().upstreams {
             if let Some(content) = self.metadata.cached(view, permit.repository(), digest)
                 && let Some(resolved) = self.load_cached(permit, view, digest, &content).await
@@ -58,7 +68,7 @@ impl DigestResolver {
         let requester = permit.requester();
         let permit = permit.clone();
         let digest = *digest;
-        let look_up = move |requesters| async move { digests.look_up(&permit, &digest, &requesters, is_probe).await };
+        let look_up = move |requesters| async move { digests.look_up(&permit, &digest, &requesters, purpose).await };
         joined_result(self.running.run_for(requester, key, look_up).await)
     }
 
@@ -73,13 +83,14 @@ impl DigestResolver {
         Some(Resolved::of_digest(manifest, view.upstream.id, CacheStatus::Hit))
     }
 
-    /// Gets a manifest from the store, another region or an upstream, although it may be in memory.
+    /// Gets a manifest from the store, another region or an upstream. Unlike `resolve`, this always reads the metadata
+    /// first.
     pub(super) fn look_up<'a>(
         &'a self,
         permit: &'a Permit,
         digest: &'a Digest,
         requesters: &'a Requesters,
-        is_probe: bool,
+        purpose: Purpose,
     ) -> BoxFuture<'a, ResolveResult> {
         Box::pin(async move {
             let registry = permit.registry();
@@ -103,7 +114,7 @@ impl DigestResolver {
             }
             trace::step(steps::not_cached);
             let candidates = self.metadata.likely_first(registry, repository, digest, &lookup);
-            ask_in_order(NamedBy::Digest, &candidates, |_, view| self.ask(permit, view, digest, requesters, is_probe))
+            ask_in_order(NamedBy::Digest, &candidates, |_, view| self.ask(permit, view, digest, requesters, purpose))
                 .await
         })
     }
@@ -114,7 +125,7 @@ impl DigestResolver {
         view: &Arc<UpstreamView>,
         digest: &Digest,
         requesters: &Requesters,
-        is_probe: bool,
+        purpose: Purpose,
     ) -> Result<UpstreamAnswer<Resolved>, FetchError> {
         let metadata = &self.metadata;
         let repository = permit.repository();
@@ -127,8 +138,8 @@ impl DigestResolver {
         }
         let deadline = Deadline::of(requesters, self.timeout);
         let mut request = self.manifests.request(permit, view, reference, &deadline).await?;
-        request.is_probe = is_probe;
-        let answer = request.get(|_| None, false).await?;
+        request.is_probe = purpose == Purpose::Probe;
+        let answer = request.get(|_| None, Supersedes::Nothing).await?;
         if let UpstreamAnswer::NotHere(miss) = answer {
             metadata.failures.insert(view, key, Ok(miss));
         }

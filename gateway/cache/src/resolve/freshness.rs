@@ -1,17 +1,18 @@
 //! The cached copies of tags: which one a pull gets, and whether it is fresh, stale or must not be served.
 //!
-//! Copies belong to upstreams. The order and the rules of a registry select one of them each time that the tag is served, so no
-//! change of these loses a copy.
+//! Copies belong to upstreams. Each time that a tag is served, the upstream order and the rules of the registry select
+//! one copy. So changing the order or the rules loses no copy.
 //!
-//! A *route* in the metadata says which higher upstreams need not be asked yet, and that the registry has served the tag. Without it,
-//! any client could use `?ns=` to place a public image under a private name, to be served in the next outage.
+//! A *route* is a record in the metadata. It says that a registry has served a tag, and which earlier upstreams need
+//! not be asked again yet. Without routes, any client could use `?ns=` to cache a public image under a private name,
+//! and that image would be served in the next outage of the private upstream.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_access::authorization::Permit;
 use roadstead_base::headers::cache_status::CacheStatus;
-use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::cache::entry::{Absence, Freshness, TagEntry};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::upstream::OnNotFound;
@@ -25,11 +26,11 @@ use crate::fetch::next_upstream::may_be_skipped;
 use crate::metadata_cache::{CachedTag, MetadataCache, RequestKey, TagAnswers};
 
 /// How long a tag is served after it disappeared upstream (`on_not_found = stale`).
-const STALE_IF_NOT_FOUND: Duration = Duration::from_secs(24 * 3600);
+const STALE_IF_NOT_FOUND: Duration = Duration::from_hours(24);
 /// How often a tag is checked within its validity, if its repository has images that were deleted upstream.
-const DELETED_IMAGE_CHECK_EVERY: Duration = Duration::from_secs(60);
+const DELETED_IMAGE_CHECK_EVERY: Duration = Duration::from_mins(1);
 
-/// A tag as one upstream delivered it.
+/// A cached tag of one upstream, with the manifest that it points to.
 #[derive(Debug, Clone)]
 pub(super) struct CachedCopy {
     pub(super) view: Arc<UpstreamView>,
@@ -38,14 +39,14 @@ pub(super) struct CachedCopy {
 }
 
 impl CachedCopy {
-    /// Time since the upstream last confirmed that the tag names this digest. A check that did not find the tag is not a
-    /// confirmation.
+    /// Time since the upstream last confirmed that the tag names this digest. A check that did not find the tag is not
+    /// a confirmation.
     fn age(&self, now: Timestamp) -> Duration {
         let TagEntry { gone_since, checked_at, .. } = self.entry;
         now.since(gone_since.map_or(checked_at, |missing| missing.min(checked_at)))
     }
 
-    /// This copy as the answer to a pull.
+    /// Converts this cached tag into the result that a pull gets.
     pub(super) fn resolved(self, status: CacheStatus, now: Timestamp) -> Resolved {
         let is_new = matches!(status, CacheStatus::Miss | CacheStatus::Collapsed);
         let age = shown_age(&self.view, self.age(now)).filter(|_| !is_new);
@@ -58,19 +59,21 @@ impl CachedCopy {
         }
     }
 
-    /// The same if no upstream has confirmed it, for this reason.
+    /// Converts this cached tag into the result that a pull gets, marked as stale. `reason` says why the upstream could
+    /// not confirm the tag.
     pub(super) fn stale(self, tag: &Tag, reason: &'static str, now: Timestamp) -> Resolved {
         let by = self.age(now).saturating_sub(self.view.upstream.settings.lifetime(tag).0);
         self.resolved(CacheStatus::Stale { reason, by }, now)
     }
 }
 
-/// The value of `Age`. A group that an upstream is shared with gets none: it would show when another group pulled the tag.
+/// The value of the `Age` header. It is omitted if the upstream is shared from another group (tenant), because it would
+/// reveal when that group pulled the tag.
 pub(super) fn shown_age(view: &UpstreamView, age: Duration) -> Option<Duration> {
     view.other_group.is_none().then_some(age)
 }
 
-/// Whether an entry may be served at least while its upstream fails.
+/// Whether the cached entry of a tag may be served at all: as fresh, or as stale while its upstream fails.
 pub(super) fn is_usable(view: &UpstreamView, tag: &Tag, entry: &TagEntry, now: Timestamp) -> bool {
     let (validity, stale_if_error) = view.upstream.settings.lifetime(tag);
     let keeps_deleted = view.upstream.settings.on_not_found == OnNotFound::Stale && tag.subject().is_none();
@@ -79,37 +82,38 @@ pub(super) fn is_usable(view: &UpstreamView, tag: &Tag, entry: &TagEntry, now: T
         && entry.gone_since.is_none_or(|since| keeps_deleted && now.since(since) < STALE_IF_NOT_FOUND)
 }
 
-/// The answer because of which a pull passes an upstream without asking it. It ends with a change of the order, the rules, an address
-/// or a password, and when the upstream delivers the tag.
+/// The upstream's remembered "not found" for a tag, if it still lets a pull skip that upstream. It no longer applies
+/// after a change of the upstream order, the rules, an address or a password, or once the upstream serves the tag.
 pub(super) fn absence(permit: &Permit, view: &UpstreamView, answers: &TagAnswers) -> Option<Absence> {
     let (absence, revision) = answers.absence?;
     let is_skipped = |entry: &TagEntry| may_be_skipped(view) && entry.checked_at < absence.asked_at;
     (revision >= permit.registry().registry.routing && answers.entry.as_ref().is_none_or(is_skipped)).then_some(absence)
 }
 
-/// The entry that a pull gets without a request to any upstream.
+/// A cached tag that can be served without a request to any upstream.
 pub(super) struct FreshEntry<'a> {
     pub(super) view: &'a Arc<UpstreamView>,
     pub(super) entry: TagEntry,
     pub(super) status: CacheStatus,
-    /// Whether it is time to ask a higher upstream again.
+    /// Whether an earlier upstream in the order, which did not have the tag, is due to be asked again.
     pub(super) is_recheck_due: bool,
-    /// Whether the registry has served the tag from this upstream since its routing has changed.
+    /// Whether the registry has served the tag from this upstream since its upstream order or rules last changed.
     pub(super) has_route: bool,
 }
 
-/// A tag at the upstreams that a pull may use.
+/// What is known about a tag at each upstream that a pull may use.
 #[derive(Debug)]
 pub(super) struct TagState {
     pub(super) tag: Tag,
     /// In lookup order.
     pub(super) upstreams: Vec<(Arc<UpstreamView>, CachedTag)>,
-    /// The copy that could be served when the tag was read.
+    /// The cached manifest that may be served for the tag, fresh or stale, as of the time when this state was read.
     pub(super) copy: Option<CachedCopy>,
 }
 
 impl TagState {
-    /// For a signature tag: an upstream that has last answered that it has none. That answer stands in for a stale copy.
+    /// If this is a signature tag, finds an upstream that last answered that the signature does not exist. During an
+    /// outage that answer is served again, like a stale copy.
     pub(super) fn lacks_signature(&self) -> Option<&Arc<UpstreamView>> {
         self.tag.subject()?;
         self.upstreams.iter().find(|(view, cached)| cached.is_missing(view.upstream.epoch)).map(|(view, _)| view)
@@ -125,7 +129,7 @@ pub(super) struct CachedCopies {
 }
 
 impl CachedCopies {
-    /// Reads a tag from the metadata, and loads its copy.
+    /// Reads a tag's entries from the metadata, and loads the cached manifest that may be served for it.
     pub(super) async fn read(&self, permit: &Permit, tag: &Tag) -> Arc<TagState> {
         let upstreams = self.metadata.read_tags(permit.registry(), permit.repository(), tag).await;
         let mut state = TagState { tag: tag.clone(), upstreams, copy: None };
@@ -133,8 +137,10 @@ impl CachedCopies {
         Arc::new(state)
     }
 
-    /// The copy that is served if a higher upstream does not answer. That one may have another image of the name, so the registry must
-    /// have served the tag before: the copy may have been fetched for another registry, or for a client that named the upstream.
+    /// The cached copy to serve if asking the upstreams for a tag has failed. It is used only if this registry has
+    /// served the tag before, or if every upstream that precedes the copy's upstream may be skipped. Otherwise it could
+    /// be the wrong image: it may have been cached for another registry, while a preceding upstream that is now down
+    /// has a different image of that name.
     pub(super) async fn fallback_copy(&self, permit: &Permit, state: &TagState) -> Option<CachedCopy> {
         let copy = self.usable_copy(permit, state).await?;
         let was_served = state.upstreams.iter().any(|(_, cached)| cached.get(permit.registry_id()).served.is_some());
@@ -144,17 +150,18 @@ impl CachedCopies {
                 || self.has_just_missed(permit, view, &state.tag)
         };
         let mut higher = state.upstreams.iter().take_while(|(view, _)| view.upstream.id != copy.view.upstream.id);
-        // A signature names its image by digest, and the client verifies it.
+        // A cosign signature is safe from any upstream: its tag names the image by digest, and the client verifies it.
         (was_served || state.tag.is_of_cosign() || higher.all(may_be_passed)).then_some(copy)
     }
 
-    /// Whether the "not here" of an upstream is still remembered.
+    /// Whether the upstream has answered "not found" for the tag so recently that the answer is still cached.
     pub(super) fn has_just_missed(&self, permit: &Permit, view: &UpstreamView, tag: &Tag) -> bool {
         let key = RequestKey::of_tag(entry_of(view, permit.repository(), Reference::Tag(tag.clone())));
         matches!(self.metadata.failures.get(view, &key), Some(Ok(_)))
     }
 
-    /// The copy that may be served now while its upstream fails: that of the first upstream that has delivered the tag.
+    /// The cached copy that may be served now, fresh or stale. It belongs to the first upstream that has delivered the
+    /// tag, unless that upstream may be skipped.
     pub(super) async fn usable_copy(&self, permit: &Permit, state: &TagState) -> Option<CachedCopy> {
         for (view, cached) in &state.upstreams {
             let Some(entry) = cached.entry() else { continue };
@@ -170,7 +177,7 @@ impl CachedCopies {
         None
     }
 
-    /// An entry with its manifest, if that is cached.
+    /// Pairs a tag's entry with its manifest. `None` if the manifest is not cached.
     pub(super) async fn load(
         &self,
         permit: &Permit,
@@ -187,7 +194,8 @@ impl CachedCopies {
         Some(CachedCopy { view: Arc::clone(view), entry, manifest })
     }
 
-    /// The fresh entry of the first upstream that has a tag, by the `answers` of each upstream of the permit.
+    /// The entry of the first upstream that has the tag, if it can be served without any upstream request. `answers`
+    /// holds the last answers of the registry's upstreams, in their order.
     pub(super) fn fresh_entry<'a>(
         &self,
         permit: &'a Permit,
@@ -207,7 +215,8 @@ impl CachedCopies {
             }
             let entry = answers.entry?;
             let status = self.fresh_status(view, permit.repository(), tag, &entry, now)?;
-            // Pulls through another registry keep the entry fresh, but do not ask the higher upstreams of this one.
+            // The entry is fresh, but the "not found" answers of the upstreams before this one must be recent too.
+            // Pulls through another registry can keep the entry fresh without those upstreams ever being asked.
             let were_asked = oldest < validity
                 || validity.is_zero()
                 || oldest < self.client.validity(view, tag, entry.checked_at, now);
@@ -222,7 +231,8 @@ impl CachedCopies {
         None
     }
 
-    /// The status with which an entry is served without a request to its upstream, if it may be.
+    /// The cache status with which an entry is served without a request to its upstream. `None` if the upstream has to
+    /// be asked.
     pub(super) fn fresh_status(
         &self,
         view: &UpstreamView,
@@ -236,7 +246,8 @@ impl CachedCopies {
         if entry.upstream_epoch != view.upstream.epoch || has_new_password {
             return None;
         }
-        // The deleted image may be the one that the tag named, and the tag names another one by now.
+        // If the upstream has deleted an image of this repository since the tag was checked, the tag may have moved. It
+        // is then checked before its validity ends.
         let deleted_at = self.metadata.failures.image_deleted_at(view, repository);
         if deleted_at.is_some_and(|at| at >= entry.checked_at)
             && now.since(entry.checked_at) >= DELETED_IMAGE_CHECK_EVERY
@@ -244,7 +255,8 @@ impl CachedCopies {
         {
             return None;
         }
-        // A tag that disappeared upstream is checked on each request. Answers are cached for a few seconds.
+        // A tag that has disappeared upstream is never fresh, so every pull checks it again. The upstream's "not found"
+        // is cached separately for a few seconds.
         if entry.gone_since.is_some() {
             return None;
         }

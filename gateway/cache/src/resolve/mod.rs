@@ -1,24 +1,26 @@
 //! Resolves references to manifests: from the cache while a tag is fresh, else by asking the upstreams in order.
 //!
-//! Tags are cached by upstream, not by registry, because the same name may refer to different images at each. Every pull selects the copy
-//! by the upstreams of its permit, so no change of order or rules loses one. [`steering`](crate::steering) then applies pins and cooldowns.
+//! Tags are cached by upstream, not by registry, because the same name may refer to different images at each upstream.
+//! Every pull selects the cached copy by the upstreams that it is authorised to use, so changing their order or rules
+//! loses no copy. [`pins_and_cooldowns`](crate::pins_and_cooldowns) then applies the rules that pin tags or withhold
+//! new images.
 
 mod digest;
+mod fall_back_to_cached_copy;
 mod freshness;
-mod higher_upstreams;
 mod official_images;
+mod recheck_earlier_upstreams;
 mod refresh_ahead;
 mod result;
-mod stale_if_error;
 mod tag;
 mod tag_request;
 mod upstream_lookup;
 
 use std::sync::Arc;
 
-use digest::DigestResolver;
+use digest::{DigestResolver, Purpose};
 use freshness::CachedCopies;
-use higher_upstreams::HigherUpstreams;
+use recheck_earlier_upstreams::HigherUpstreams;
 use refresh_ahead::RefreshAhead;
 use result::ResolveResult;
 use roadstead_access::authorization::Permit;
@@ -26,9 +28,8 @@ use roadstead_base::config::Timeouts;
 use roadstead_base::limits::concurrency::{ConcurrencyLimits, Requesters};
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::memory::ttl_cache::Remembered;
-use roadstead_base::metadata::snapshot::UpstreamView;
-use roadstead_base::metrics::TagMetrics;
 use roadstead_base::single_flight::SingleFlight;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::cache::entry::TagEntry;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
@@ -37,16 +38,18 @@ use roadstead_proto::metadata::query::Consistency;
 use tokio_util::task::TaskTracker;
 
 use crate::fetch::manifests::{Manifest, Manifests};
+use crate::metrics::CacheMetrics;
 pub use official_images::{CauseOf, OfficialImages};
 pub use result::Resolved;
 pub use tag::PullForecast;
 use tag::TagResolver;
 use upstream_lookup::UpstreamLookups;
 
-/// Maximum number of tags whose last refresh ahead is recorded: about as many as are pulled in a tenth of a day.
+/// Maximum number of tags for which the last background refresh is remembered. About this many tags are pulled in 2.4
+/// hours, which is the refresh window of a tag that is valid for a day.
 const REFRESHES_IN_MEMORY: u64 = 10_000;
-/// Concurrent requests to upstreams that no client waits for. Each is small, but thousands become due together when a
-/// fleet starts after a night.
+/// Most concurrent requests to upstreams that no client waits for. Each is small, but thousands become due together
+/// when clients resume pulling in the morning.
 const BACKGROUND_REQUESTS_MAX: usize = 8;
 
 /// Resolves references to manifests.
@@ -57,9 +60,12 @@ pub struct Resolver {
 }
 
 impl Resolver {
-    pub fn new(manifests: Arc<Manifests>, metrics: TagMetrics, timeouts: Timeouts, tasks: TaskTracker) -> Self {
+    pub fn new(manifests: Arc<Manifests>, metrics: CacheMetrics, timeouts: Timeouts, tasks: TaskTracker) -> Self {
         let Manifests { client, metadata, session, clock, .. } = &*manifests;
-        let (client, metadata, session, clock) = (client.clone(), metadata.clone(), session.clone(), clock.clone());
+        let client = Arc::clone(client);
+        let metadata = Arc::clone(metadata);
+        let session = Arc::clone(session);
+        let clock = Arc::clone(clock);
         let timeout = timeouts.answer;
         let digests = DigestResolver::new(Arc::clone(&metadata), Arc::clone(&manifests), timeout);
         let slow_lookups = Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock));
@@ -94,8 +100,8 @@ impl Resolver {
         Self { official, tags, digests: Arc::new(digests) }
     }
 
-    /// Answers a fresh tag from memory only, with the manifest that `choose` selects. Nearly every pull takes this path, so it never
-    /// waits. A tag that expires soon is refreshed in the background.
+    /// Answers a fresh tag from memory only, with the manifest that `choose` selects. Nearly every pull takes this
+    /// path, so it never waits. A tag that expires soon is refreshed in the background.
     pub fn tag_in_memory(
         &self,
         permit: &Permit,
@@ -118,17 +124,21 @@ impl Resolver {
                 }
                 self.tags.resolve(permit, tag).await
             }
-            Reference::Digest(digest) => self.digests.resolve(permit, digest, false).await,
+            Reference::Digest(digest) => self.digests.resolve(permit, digest, Purpose::Fetch).await,
         }
     }
 
-    /// Caches the manifest whose signatures a client asks for, if it exists. An admission check asks before the image is pulled, and
-    /// the answer that there is no signature is stored only with a manifest. A slow lookup continues in the background.
+    /// Caches the manifest whose signatures a client asks for, if it exists. A Kubernetes admission controller asks for
+    /// signatures before the image is pulled, and the answer "there is no signature" is stored only if the manifest is
+    /// cached. A slow lookup continues in the background.
     pub async fn cache_subject(&self, permit: &Permit, subject: &Digest) {
-        drop(tokio::time::timeout(self.tags.stale_timeout, self.digests.resolve(permit, subject, true)).await);
+        drop(
+            tokio::time::timeout(self.tags.stale_timeout, self.digests.resolve(permit, subject, Purpose::Probe)).await,
+        );
     }
 
-    /// The permit for the official image, if a name of one word has this manifest only there. Its signatures are there too.
+    /// For a one-word name such as `alpine`: returns the authorisation to pull Docker Hub's `library/alpine`, if only
+    /// that repository has the manifest `subject`. The manifest's signatures are then looked up there too.
     pub async fn official_with_subject(&self, permit: &Permit, subject: &Digest) -> Option<Permit> {
         let reference = Reference::Digest(*subject);
         for next in [permit, &permit.official(None)?] {
@@ -141,14 +151,16 @@ impl Resolver {
         self.official.recorded(permit, &reference).await
     }
 
-    /// Asks the upstreams for a tag, whatever is cached. If they do not confirm it, the result is a stale copy or an error.
+    /// Asks the upstreams for a tag, even if a fresh copy is cached. If they do not confirm the tag, the result is a
+    /// stale copy or an error.
     pub async fn checked_tag(&self, permit: &Permit, tag: &Tag) -> ResolveResult {
         self.tags.check(permit, tag).await
     }
 
-    /// Fetches a manifest that is no longer stored, although it may still be in memory.
+    /// Fetches a manifest by digest after checking in the metadata whether it is stored. Used when the stored copy is
+    /// lost: a copy that is only in memory must not prevent the fetch.
     pub async fn fetch_digest(&self, permit: &Permit, digest: &Digest) -> ResolveResult {
-        self.digests.look_up(permit, digest, &Requesters::new(permit.requester()), false).await
+        self.digests.look_up(permit, digest, &Requesters::new(permit.requester()), Purpose::Fetch).await
     }
 
     /// A manifest that was cached from an upstream. No upstream is asked.
@@ -161,7 +173,8 @@ impl Resolver {
         self.tags.copies.manifests.cached(permit, view, digest).await
     }
 
-    /// A manifest that is stored in this region, for a caller that has checked its access to the upstream.
+    /// Loads a manifest that is stored in this region. Does no authorisation: the caller must have checked that it may
+    /// use the upstream.
     pub async fn stored_manifest(
         &self,
         view: &Arc<UpstreamView>,
@@ -173,7 +186,7 @@ impl Resolver {
         manifests.load(view, repository, digest, &content).await
     }
 
-    /// Predicts a pull of a tag.
+    /// Predicts how a pull of a tag would be answered, without a request to any upstream.
     pub async fn forecast(&self, permit: &Permit, tag: &Tag) -> PullForecast {
         self.tags.forecast(permit, tag).await
     }

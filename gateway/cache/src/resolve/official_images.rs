@@ -1,7 +1,9 @@
-//! A name of one word means Docker Hub's `library/…` after no upstream has had it, where the registry allows that.
+//! A one-word name such as `alpine` falls back to Docker Hub's official image `library/alpine`, if no upstream has the
+//! short name and the registry allows the fallback.
 //!
-//! The official image is pulled and cached under its full name, with a permit of its own. It counts as one more upstream after the
-//! last: it never replaces a tag that an upstream has delivered, and the route of the word records which upstreams need not be asked yet.
+//! The official image is authorised, pulled and cached under its full name. It counts as one more upstream after the
+//! last, so it never replaces a tag that an upstream has served. The metadata records which upstreams did not have the
+//! short name, so that they are not asked on every pull.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,23 +15,27 @@ use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::metadata::query::Consistency;
 use tokio_util::task::TaskTracker;
 
+use super::fall_back_to_cached_copy::is_outage;
 use super::freshness::{CachedCopies, absence};
-use super::stale_if_error::is_outage;
 use crate::fetch::error::FetchError;
 
-/// The cause of a failed attempt, if another name might have the content.
+/// Extracts the `FetchError` from a caller's error type. Returns `None` if pulling the image under another repository
+/// name cannot help.
 pub type CauseOf<E> = fn(&E) -> Option<FetchError>;
 
-/// Chooses between the two meanings of a name of one word.
+/// Decides whether a name of one word, such as `alpine`, means a repository of that name or Docker Hub's
+/// `library/alpine`.
 pub struct OfficialImages {
     pub(super) copies: Arc<CachedCopies>,
-    /// How long upstreams that have not had a tag may take to answer again.
+    /// How long a pull of `alpine`, which last resolved to `library/alpine`, waits while the upstreams are asked for
+    /// the short name again.
     pub(super) stale_timeout: Duration,
     pub(super) tasks: TaskTracker,
 }
 
 impl OfficialImages {
-    /// The permit for the official image, if this gateway knows that the name means it.
+    /// If a one-word name such as `alpine` is known to stand for Docker Hub's `library/alpine`, returns the
+    /// authorisation to pull that repository. Does no I/O.
     pub fn in_memory(&self, permit: &Permit, reference: &Reference) -> Option<Permit> {
         let CachedCopies { metadata, clock, .. } = &*self.copies;
         match reference {
@@ -48,7 +54,8 @@ impl OfficialImages {
         }
     }
 
-    /// The permit for the official image, if the last pull of the name got that. No upstream is asked.
+    /// If the metadata shows that a one-word name such as `alpine` last stood for Docker Hub's `library/alpine`,
+    /// returns the authorisation to pull that repository. No upstream is asked.
     pub async fn recorded(&self, permit: &Permit, reference: &Reference) -> Option<Permit> {
         let official = permit.official(reference.tag())?;
         let metadata = &self.copies.metadata;
@@ -62,7 +69,8 @@ impl OfficialImages {
             Reference::Tag(tag) => {
                 let tags = metadata.read_tags(permit.registry(), permit.repository(), tag).await;
                 let mut others = tags.iter().map(|(view, cached)| (view, cached.get(permit.registry_id())));
-                // Docker Hub itself has no names of one word.
+                // Every upstream must be recorded as not having the tag. Docker Hub is exempt, because it has no
+                // repositories with a one-word name.
                 let was_absent = others.all(|(view, answers)| {
                     answers.entry.is_none() && (answers.absence.is_some() || view.upstream.settings.is_docker_hub())
                 });
@@ -71,7 +79,9 @@ impl OfficialImages {
         }
     }
 
-    /// Runs `attempt` for what a name means, and leaves the permit for that in `permit`. Without a reference, it is for a list of tags.
+    /// Runs `attempt` for the repository that a name such as `alpine` stands for: `alpine` itself, or Docker Hub's
+    /// `library/alpine`. Afterwards `permit` authorises the repository that was used. `reference` is `None` when the
+    /// tags are listed.
     pub async fn pull<T, E, F: Future<Output = Result<T, E>>>(
         &self,
         permit: &mut Permit,
@@ -85,7 +95,8 @@ impl OfficialImages {
             && let Some(official) = self.recorded(permit, named).await
         {
             if let Some(tag) = named.tag().filter(|_| self.in_memory(permit, named).is_none()) {
-                // The upstreams are asked again. If they fail, their last answer stands.
+                // Ask the upstreams again for the one-word name, such as `alpine`. If they fail or are slow, their
+                // earlier "not found" still applies, and `library/alpine` is served.
                 match tokio::time::timeout(self.stale_timeout, attempt(permit.clone())).await {
                     Ok(Ok(found)) => return Ok(found),
                     Ok(Err(error)) => match cause_of(&error) {
@@ -95,7 +106,9 @@ impl OfficialImages {
                     },
                     Err(_) => {}
                 }
-                // A mirror of Docker Hub may have names of one word too, so it gets its full time unless there is a copy.
+                // The official image (`library/…`) is not cached, so there is nothing to serve quickly. Ask the
+                // upstreams for the one-word name again with the full timeout, because a mirror of Docker Hub may have
+                // the image under that name.
                 if self.copies.read(&official, tag).await.copy.is_none() {
                     return self.in_order(permit, reference, attempt, cause_of).await;
                 }
@@ -108,7 +121,9 @@ impl OfficialImages {
         attempt(permit.clone()).await
     }
 
-    /// The same, but tries the name as it is written first, whatever is known.
+    /// Runs `attempt` for the name as written, such as `alpine`, and then for `library/alpine` if the first is not
+    /// found. Unlike `pull`, this never skips the first attempt. Afterwards `permit` authorises the repository that was
+    /// used.
     pub async fn in_order<T, E, F: Future<Output = Result<T, E>>>(
         &self,
         permit: &mut Permit,
@@ -125,7 +140,8 @@ impl OfficialImages {
             (Some(FetchError::NotFound), _) => {
                 self.after_miss(permit, reference.and_then(Reference::tag), error, attempt).await
             }
-            // A digest names the same bytes everywhere. If it is not found, the fault may be the reason.
+            // A digest names the same bytes everywhere, so the official image may be tried after a fault too. If that
+            // fails as well, the first error is reported, because the failing upstream may have the content.
             (Some(ref cause @ FetchError::Upstream { ref upstream, .. }), Some(Reference::Digest(_)))
                 if cause.is_fault() =>
             {
@@ -139,7 +155,8 @@ impl OfficialImages {
         }
     }
 
-    /// Goes on to the official image after each upstream has answered "not here", unless one may have delivered the tag before.
+    /// Tries the official image `library/…` after every upstream has answered "not found" for a one-word name. This is
+    /// not done if an upstream may have delivered the tag before.
     async fn after_miss<T, E, F: Future<Output = Result<T, E>>>(
         &self,
         permit: &mut Permit,
@@ -149,7 +166,8 @@ impl OfficialImages {
     ) -> Result<T, E> {
         let Some(official) = permit.official(tag) else { return Err(not_found) };
         let metadata = Arc::clone(&self.copies.metadata);
-        // The lookup has checked all upstreams but the last.
+        // The fallback to `library/…` is allowed only if no upstream has ever served the tag. The failed attempt has
+        // checked this for every upstream except the last, which is checked here.
         if let Some((tag, view)) = tag.zip(permit.registry().upstreams.last()) {
             let last = (Arc::clone(view), metadata.tag(view, permit.repository(), tag));
             let is_read = metadata.read_tag(&last, permit.repository(), tag, Consistency::Local).await.is_ok();
@@ -171,7 +189,8 @@ impl OfficialImages {
         Ok(found)
     }
 
-    /// Notes that no upstream has the tag now. `count` gives the number of such answers, which sets the time until the next.
+    /// Notes that no upstream has the tag now. `count` updates the number of consecutive "not found" answers, which
+    /// determines how long an upstream is not asked again.
     fn note_absence(&self, permit: &Permit, tag: &Tag, count: fn(u32) -> u32) -> Vec<Absence> {
         let registry = &permit.registry().registry;
         let mut absences = Vec::new();

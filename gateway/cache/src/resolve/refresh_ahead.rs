@@ -10,7 +10,6 @@
 //! gateway records the answer, and the others read the record instead of sending a request. A failed refresh is not
 //! repeated: the first pull after the end of the validity asks the upstream.
 
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +17,7 @@ use roadstead_access::authorization::Permit;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
 use roadstead_base::memory::bounded_cache::Cache;
-use roadstead_base::metadata::snapshot::UpstreamView;
-use roadstead_base::metrics::TagMetrics;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::cache::entry::{EntryRef, TagEntry};
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::image::name::{Reference, Tag};
@@ -30,28 +28,25 @@ use tokio_util::task::TaskTracker;
 use tracing::debug;
 
 use super::upstream_lookup::UpstreamLookups;
-use crate::cluster::leases::Session;
+use crate::cluster::jitter::jitter;
+use crate::cluster::session::Session;
 use crate::fetch::error::FetchError;
 use crate::fetch::manifests::entry_of;
+use crate::metrics::CacheMetrics;
 
 /// A tag is refreshed in the last tenth of its validity: 2.4 of 24 hours. Nearly every tag that several jobs pull daily
 /// is pulled in that time, and early refreshes increase the number of checks by at most a tenth.
 const REFRESH_WINDOW_DIVISOR: u32 = 10;
 
-/// Percentage of the window over which refreshes are spread. The last fifth is left for the check itself.
+/// Percentage of a tag's refresh window over which the gateways spread their refreshes. The last fifth is left for the
+/// request to the upstream to complete.
 const JITTER_PERCENT: u32 = 80;
 
-/// Age from which an entry with this validity is refreshed. `jitter` is specific to the gateway and below 1,000.
+/// The age at which a cached tag with this validity is due for a background refresh. `jitter`, from 0 to 999, makes the
+/// age differ between gateways.
 fn due_from(validity: Duration, jitter: u32) -> Duration {
     let window = validity / REFRESH_WINDOW_DIVISOR;
     validity - window + window * JITTER_PERCENT / 100 * jitter / 1000
-}
-
-/// A number below 1,000 that is fixed for one gateway and one confirmation of a tag.
-fn jitter(name: &EntryRef, gateway: &str, confirmed: Timestamp) -> u32 {
-    let mut hasher = DefaultHasher::new();
-    (name, gateway, confirmed).hash(&mut hasher);
-    u32::try_from(hasher.finish() % 1000).unwrap_or_default()
 }
 
 /// Refreshes tags before their validity ends.
@@ -59,10 +54,11 @@ pub(super) struct RefreshAhead {
     pub(super) client: Arc<UpstreamClient>,
     pub(super) lookups: Arc<UpstreamLookups>,
     pub(super) session: Arc<Session>,
-    pub(super) metrics: TagMetrics,
+    pub(super) metrics: CacheMetrics,
     pub(super) tasks: TaskTracker,
     pub(super) slots: ConcurrencyLimits<GroupId>,
-    /// Tags that were refreshed, with the time of the confirmation that was due.
+    /// The tags for which a background refresh was started, each with its `checked_at` time at that moment. A tag is
+    /// not refreshed again until that time changes, so a failed refresh is not repeated.
     pub(super) refreshed: Cache<EntryRef, Timestamp>,
 }
 
@@ -78,8 +74,9 @@ impl RefreshAhead {
     ) {
         let (configured, _) = view.upstream.settings.lifetime(tag);
         let age = now.since(entry.checked_at);
-        // Nearly every pull returns here. So does a pull of a tag whose validity was extended because the rate budget
-        // is low: a refresh would use more of the budget.
+        // Nearly every pull returns here, because the tag is not close to expiry. Tags past their configured validity
+        // are not refreshed either. They are served only because the upstream's rate limit is nearly used up, and a
+        // refresh would use more of it.
         if configured.is_zero() || age < due_from(configured, 0) || age >= configured {
             return;
         }
@@ -88,12 +85,12 @@ impl RefreshAhead {
         let name = &entry_of(view, permit.repository(), Reference::Tag(tag.clone()));
         let was_tried = self.refreshed.get(name).is_some_and(|confirmed| confirmed == entry.checked_at);
         if was_tried
-            || age < due_from(validity, jitter(name, gateway, entry.checked_at))
+            || age < due_from(validity, jitter((name, gateway, entry.checked_at)))
             || self.client.is_paused(view, Circuit::Manifests)
         {
             return;
         }
-        // If all slots are in use, a later pull tries again.
+        // If too many background requests are running, give up. A later pull tries again.
         let Some(running) = self.slots.try_take(&permit.group()) else { return };
         self.refreshed.insert(name.clone(), entry.checked_at);
         let refresh_ahead = Arc::clone(self);
@@ -108,7 +105,8 @@ impl RefreshAhead {
 
     async fn refresh(&self, permit: &Permit, tag: &Tag, confirmed: Timestamp) {
         let state = self.lookups.copies.read(permit, tag).await;
-        // The record of a confirmation is a little later than the confirmation itself.
+        // Another gateway may have refreshed the tag already. Its check counts only if it is later than the midpoint
+        // between `confirmed` and now, because the metadata may date the old check slightly later than `confirmed`.
         let newer_than = confirmed.after(self.lookups.copies.clock.now().since(confirmed) / 2);
         let outcome = match self.lookups.join(permit, &state, Some(newer_than)).await.map(|resolved| resolved.status) {
             Ok(CacheStatus::Revalidated) => "same",
@@ -119,7 +117,7 @@ impl RefreshAhead {
             Ok(_) => "elsewhere",
         };
         debug!(repository = %permit.repository(), %tag, outcome, "tag refreshed ahead");
-        self.metrics.refreshed(outcome);
+        self.metrics.refreshes.add(outcome, 1);
     }
 }
 
@@ -138,16 +136,16 @@ mod tests {
     #[test]
     fn the_gateways_of_a_fleet_refresh_at_different_times() {
         let jitters: Vec<u32> =
-            (0..1000).map(|gateway| jitter(&name(1), &format!("gateway-{gateway}"), Timestamp(5))).collect();
+            (0..1000).map(|gateway| jitter((name(1), format!("gateway-{gateway}"), Timestamp(5)))).collect();
         for tenth in 0..10 {
             let count = jitters.iter().filter(|jitter| *jitter / 100 == tenth).count();
             assert!((60..140).contains(&count), "{count} of 1000 in tenth {tenth}");
         }
-        assert_ne!(jitter(&name(1), "a", Timestamp(5)), jitter(&name(2), "a", Timestamp(5)));
-        assert_ne!(jitter(&name(1), "a", Timestamp(5)), jitter(&name(1), "a", Timestamp(6)));
+        assert_ne!(jitter((name(1), "a", Timestamp(5))), jitter((name(2), "a", Timestamp(5))));
+        assert_ne!(jitter((name(1), "a", Timestamp(5))), jitter((name(1), "a", Timestamp(6))));
         assert_eq!(
-            jitter(&name(1), "a", Timestamp(5)),
-            jitter(&name(1), "a", Timestamp(5)),
+            jitter((name(1), "a", Timestamp(5))),
+            jitter((name(1), "a", Timestamp(5))),
             "the time does not change between pulls"
         );
     }

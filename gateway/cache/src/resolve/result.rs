@@ -1,4 +1,4 @@
-//! The result of a resolution, and of one that several requests share.
+//! The result of resolving a reference to a manifest, and the key by which concurrent requests share a lookup.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub struct Resolved {
     /// Time since the upstream last confirmed that the tag names this manifest. `None` if the upstream did so for this
     /// request, and for digests, whose content cannot change.
     pub age: Option<Duration>,
-    /// The digests of the tag at that upstream. `None` for a digest.
+    /// The digests that the tag has pointed to at the upstream, newest first. `None` if the reference is a digest.
     pub history: Option<TagHistory>,
 }
 
@@ -37,11 +37,11 @@ impl Resolved {
 
 pub(super) type ResolveResult = Result<Resolved, FetchError>;
 
-/// Identifies lookups that may share a result. The key changes with the order of the upstreams, the URL or credentials
-/// of an upstream, and a purge.
+/// Concurrent manifest lookups with the same key share one result. The key changes when the upstreams are reordered,
+/// when an upstream's URL or credentials change, and when the cache is cleared.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct LookupKey {
-    /// `None` if the client named the upstream.
+    /// The registry that is pulled from. `None` if the client named one specific upstream.
     registry: Option<RegistryId>,
     routing: Revision,
     upstreams: Vec<(UpstreamId, Epoch)>,
@@ -64,7 +64,8 @@ impl LookupKey {
     }
 }
 
-/// The result of a shared lookup. A request that joined the lookup of another one gets the status `Collapsed`.
+/// Unwraps the result of a lookup that concurrent requests share. For a request that only joined the lookup, the cache
+/// status `Miss` becomes `Collapsed`.
 pub(super) fn joined_result(result: Result<(ResolveResult, FlightRole), Abandoned>) -> ResolveResult {
     let (outcome, role) = result.map_err(|_| FetchError::Abandoned)?;
     let mut resolved = outcome?;

@@ -10,10 +10,9 @@ use std::time::Duration;
 use roadstead_access::authorization::Permit;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::memory::ttl_cache::Remembered;
-use roadstead_base::metadata::snapshot::UpstreamView;
-use roadstead_base::metrics::TagMetrics;
 use roadstead_base::single_flight::SingleFlight;
 use roadstead_base::telemetry::steps;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::cache::entry::{Freshness, Route, TagEntry, TagKey};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::digest::Digest;
@@ -24,26 +23,28 @@ use roadstead_upstream::error::UpstreamFault;
 use tokio_util::task::TaskTracker;
 
 use super::freshness::{CachedCopies, CachedCopy, FreshEntry, TagState, absence, shown_age};
-use super::higher_upstreams::HigherUpstreams;
+use super::recheck_earlier_upstreams::HigherUpstreams;
 use super::refresh_ahead::RefreshAhead;
 use super::result::{LookupKey, ResolveResult, Resolved};
 use super::upstream_lookup::UpstreamLookups;
 use crate::fetch::error::FetchError;
 use crate::fetch::manifests::Manifest;
+use crate::metrics::CacheMetrics;
 
-/// The predicted outcome of a pull.
+/// A prediction of how a pull of a tag would be answered, made without asking any upstream.
 #[derive(Debug, Clone, Default)]
 pub struct PullForecast {
     /// The upstream that would be asked first. `None` if no request is needed.
     pub asks: Option<UpstreamId>,
-    /// The cached copy with its upstream and how it may be used. `None` for a fresh copy while a higher upstream has yet to be asked.
+    /// The cached entry of the tag, with its freshness and its upstream. `None` if there is none, or if it is fresh but
+    /// an earlier upstream has yet to be asked.
     pub copy: Option<(Freshness, UpstreamId, TagEntry)>,
-    /// The upstreams whose last answer was "not here".
+    /// The upstreams that last answered that they do not have the tag.
     pub not_here: Vec<UpstreamId>,
 }
 
 pub(super) struct TagResolver {
-    pub(super) metrics: TagMetrics,
+    pub(super) metrics: CacheMetrics,
     pub(super) copies: Arc<CachedCopies>,
     pub(super) lookups: Arc<UpstreamLookups>,
     pub(super) refresh_ahead: Arc<RefreshAhead>,
@@ -51,7 +52,8 @@ pub(super) struct TagResolver {
     pub(super) running_reads: SingleFlight<LookupKey, Arc<TagState>>,
     /// How long a request that holds a stale copy waits for an upstream.
     pub(super) stale_timeout: Duration,
-    /// Tags whose upstream lookup took longer than that. Requests for such a tag get the stale copy at once.
+    /// Tags whose upstream lookup recently took longer than `stale_timeout`. Requests for such a tag get the stale copy
+    /// at once.
     pub(super) slow_lookups: Remembered<LookupKey, ()>,
     pub(super) tasks: TaskTracker,
 }
@@ -97,7 +99,7 @@ impl TagResolver {
         Resolved { manifest, upstream: view.upstream.id, status, age, history: Some(entry.history) }
     }
 
-    /// The fresh entry of a tag that was read, if its manifest is cached.
+    /// The entry in `state` that can be served without an upstream request, if its manifest is cached.
     async fn fresh<'a>(&self, permit: &'a Permit, state: &TagState) -> Option<(FreshEntry<'a>, Manifest)> {
         state.copy.as_ref()?;
         let answers: Vec<_> = state.upstreams.iter().map(|(_, cached)| cached.get(permit.registry_id())).collect();
@@ -122,7 +124,7 @@ impl TagResolver {
             let view = state.copy.as_ref().map(|copy| &copy.view).or_else(|| state.lacks_signature())?;
             let reason = self.waited_enough(permit, key, view).await;
             trace::step(steps::not_confirmed_in_time);
-            // Another gateway may have replaced the copy meanwhile.
+            // The cached copy is looked up again, because another gateway may have replaced it during the wait.
             match self.copies.fallback_copy(permit, &state).await {
                 Some(copy) => Some(Ok(copy.stale(tag, reason, self.copies.clock.now()))),
                 None => state.lacks_signature().map(|_| Err(FetchError::NotFound)),
@@ -134,13 +136,13 @@ impl TagResolver {
             found = self.lookups.join(permit, &state, None) => found?,
         };
         if let CacheStatus::Stale { reason, .. } = resolved.status {
-            self.metrics.served_stale(reason);
+            self.metrics.stale_answers.add(reason, 1);
         }
         self.record_route(permit, &state, resolved.upstream);
         Ok(resolved)
     }
 
-    /// Resolves a tag by answers that the upstreams give from now on.
+    /// Resolves a tag by asking the upstreams again, ignoring their cached answers.
     pub(super) async fn check(&self, permit: &Permit, tag: &Tag) -> ResolveResult {
         let state = self.copies.read(permit, tag).await;
         let resolved = self.lookups.check(permit, &state).await?;
@@ -148,7 +150,9 @@ impl TagResolver {
         Ok(resolved)
     }
 
-    /// Records that the registry serves a copy that it has not fetched itself, so that it still does after a restart.
+    /// Records in the metadata that this registry serves the tag from `upstream`, if that is new. The copy may have
+    /// been fetched for another registry. Without the record, this registry could not serve it in an outage after a
+    /// restart.
     fn record_route(&self, permit: &Permit, state: &TagState, upstream: UpstreamId) {
         let registry = permit.registry_id();
         let mut not_here = Vec::new();
@@ -165,11 +169,13 @@ impl TagResolver {
         }
     }
 
-    /// Returns when a request with a stale copy no longer waits for the upstream lookup, with the reason.
+    /// Completes when a request with a stale copy should stop waiting for the upstream lookup. Returns the reason for
+    /// `Cache-Status`.
     async fn waited_enough(&self, permit: &Permit, key: LookupKey, view: &UpstreamView) -> &'static str {
         if self.slow_lookups.get(&key).is_none() {
             tokio::time::sleep(self.stale_timeout).await;
-            // If requests wait for their turn in this gateway, the upstream may not be slow.
+            // If requests to the upstream are queued inside this gateway, the delay may not be the upstream's fault.
+            // The request then waits for one more `stale_timeout`.
             let has_queue = || self.copies.client.has_queue(permit.group(), view);
             if has_queue() {
                 tokio::time::sleep(self.stale_timeout).await;
@@ -182,7 +188,8 @@ impl TagResolver {
         UpstreamFault::timeout(self.stale_timeout).reason()
     }
 
-    /// Takes the steps of a pull, and stops before the first request to an upstream.
+    /// Predicts how a pull of the tag would be answered. It takes the steps of a pull, and stops before the first
+    /// request to an upstream.
     pub(super) async fn forecast(&self, permit: &Permit, tag: &Tag) -> PullForecast {
         let copies = &self.copies;
         let repository = permit.repository();

@@ -1,5 +1,5 @@
-//! Asks one upstream for a tag, with the cheapest request that gives a correct answer. The cluster sends one request per
-//! (upstream, repository, tag).
+//! Asks one upstream for a tag, with the cheapest request that gives a correct answer. Gateways coordinate, so that
+//! only one of them asks an upstream for a given tag at a time.
 
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use super::freshness::{CachedCopies, CachedCopy, TagState, is_usable};
 use super::result::Resolved;
 use crate::fetch::error::{FetchError, upstream_fault};
 use crate::fetch::manifests::{ManifestRequest, entry_of};
+use crate::fetch::record::Supersedes;
 use crate::metadata_cache::RequestKey;
 
 pub(super) type TagResult = Result<UpstreamAnswer<Resolved>, FetchError>;
@@ -28,9 +29,9 @@ pub(super) struct TagRequest<'a> {
     pub(super) copies: &'a CachedCopies,
     pub(super) permit: &'a Permit,
     pub(super) state: &'a TagState,
-    /// The position of the upstream in `state`.
+    /// The index in `state.upstreams` of the upstream to ask.
     pub(super) position: usize,
-    /// Confirmations up to this time do not count, although they may be fresh.
+    /// A cached entry is used only if the upstream confirmed it after this time, even if it is still fresh.
     pub(super) newer_than: Option<Timestamp>,
 }
 
@@ -40,7 +41,8 @@ impl TagRequest<'_> {
         RequestKey::of_tag(entry_of(view, self.permit.repository(), Reference::Tag(self.state.tag.clone())))
     }
 
-    /// The answer of the upstream, if no request is needed.
+    /// The upstream's cached answer for the tag: a fresh manifest, a recent "not found" or a recent failure. `None` if
+    /// the upstream has to be asked.
     pub(super) async fn cached_answer(&self) -> Option<TagResult> {
         if let Some(resolved) = self.fresh_copy().await {
             return Some(Ok(UpstreamAnswer::Here(resolved)));
@@ -48,18 +50,20 @@ impl TagRequest<'_> {
         let (view, _) = &self.state.upstreams[self.position];
         match self.copies.metadata.failures.get(view, &self.key())? {
             Ok(miss) => Some(Ok(UpstreamAnswer::NotHere(miss))),
-            // Without a copy, the pull would fail anyway.
+            // A remembered failure is reused only if a stale copy can be served instead, or if the upstream denied
+            // access. In other cases reusing it would fail the pull, so the upstream is asked again.
             Err(fault) => (self.state.copy.is_some() || matches!(fault, UpstreamFault::Denied(_)))
                 .then(|| Err(upstream_fault(view, fault))),
         }
     }
 
-    /// The copy of the upstream, if it is fresh enough. Another registry or gateway may have fetched it.
+    /// The cached copy from this upstream, if it is fresh enough. Another registry or gateway may have fetched it.
     pub(super) async fn fresh_copy(&self) -> Option<Resolved> {
         let (view, cached) = &self.state.upstreams[self.position];
         let now = self.copies.clock.now();
         let entry = cached.entry().filter(|entry| Some(entry.checked_at) > self.newer_than)?;
-        // A higher upstream that is skipped now may have delivered a newer image.
+        // Do not use this upstream's copy if a higher-priority upstream, which is failing now, has confirmed the tag
+        // more recently. The image of that upstream may be newer.
         let mut higher = self.state.upstreams[..self.position].iter().filter_map(|(_, higher)| higher.entry());
         if higher.any(|higher| higher.checked_at > entry.checked_at) {
             return None;
@@ -73,8 +77,8 @@ impl TagRequest<'_> {
         if let Some(answer) = self.cached_answer().await {
             return answer;
         }
-        // Requests to the upstream end at the deadline by themselves. What takes longer is another gateway, the metadata or
-        // the store.
+        // The HTTP requests to the upstream enforce `deadline` themselves. This slightly longer timeout also covers
+        // waiting for another gateway, the metadata or the store.
         let answer = deadline.with_margin().limit(self.send(deadline)).await.unwrap_or(Err(FetchError::Elsewhere));
         let failures = &self.copies.metadata.failures;
         let (view, _) = &self.state.upstreams[self.position];
@@ -92,15 +96,17 @@ impl TagRequest<'_> {
         let Self { copies: CachedCopies { metadata, manifests, .. }, permit, state, position, .. } = *self;
         let upstream @ (view, cached) = &state.upstreams[position];
         let mut request = manifests.request(permit, view, Reference::Tag(state.tag.clone()), deadline).await?;
-        // Another gateway may have recorded an answer since the tag was read.
+        // Read the tag from the metadata again before asking the upstream, because another gateway may just have
+        // refreshed it.
         if request.is_coordinated()
             && metadata.read_tag(upstream, permit.repository(), &state.tag, Consistency::Linearizable).await.is_ok()
             && let Some(resolved) = self.fresh_copy().await
         {
             return Ok(UpstreamAnswer::Here(Resolved { status: CacheStatus::Collapsed, age: None, ..resolved }));
         }
-        // Registries count GETs of manifests. A HEAD shows whether a GET is needed. It is worthwhile if there is a
-        // copy, or if the repository has other cached manifests, one of which the tag may name.
+        // Registries count GETs of manifests against their rate limits, so a HEAD is sent first if it may avoid the
+        // GET. That is the case if the tag has a cached copy, or if the repository has other cached manifests that the
+        // tag may point to.
         let may_be_cached = metadata.has_manifests(view, permit.repository()) && state.tag.subject().is_none();
         let answer = if state.copy.is_some() || may_be_cached {
             self.head_or_get(&mut request).await
@@ -124,7 +130,8 @@ impl TagRequest<'_> {
         let head = match request.head().await {
             Ok(UpstreamAnswer::Here(head)) => head,
             Ok(UpstreamAnswer::NotHere(miss)) => return Ok(UpstreamAnswer::NotHere(miss)),
-            // Without a copy, the HEAD was only to save the GET.
+            // Some upstreams do not support HEAD. Without a cached copy, the HEAD was only meant to avoid a GET, so the
+            // GET is sent now.
             Err(error) if self.state.copy.is_none() && error.is_fault() && !error.is_temporary() => {
                 return self.get(request).await;
             }
@@ -134,7 +141,7 @@ impl TagRequest<'_> {
             && let Some(copy) = self.copies.load(self.permit, self.state, view, self.entry(digest)).await
         {
             let is_same = cached.entry().is_some_and(|entry| entry.digest == digest);
-            if self.supersedes() || request.may_add_entry() {
+            if self.supersedes() == Supersedes::Answer || request.may_add_entry() {
                 request.record(self.verdict(digest, head.etag));
             }
             let status = if is_same { CacheStatus::Revalidated } else { CacheStatus::KnownDigest };
@@ -155,16 +162,17 @@ impl TagRequest<'_> {
         }))
     }
 
-    /// Whether the answer replaces one that other gateways may serve.
-    fn supersedes(&self) -> bool {
-        self.state.upstreams.iter().any(|(_, cached)| cached.is_recorded())
+    fn supersedes(&self) -> Supersedes {
+        let is_recorded = self.state.upstreams.iter().any(|(_, cached)| cached.is_recorded());
+        if is_recorded { Supersedes::Answer } else { Supersedes::Nothing }
     }
 
-    /// Uses a copy that the upstream has just confirmed, before the metadata has it.
+    /// Caches in memory a tag that the upstream has just confirmed, without waiting for the write to the metadata.
     fn keep(&self, copy: CachedCopy, status: CacheStatus) -> Resolved {
         let (_, cached) = &self.state.upstreams[self.position];
         cached.set_entry(copy.entry.clone());
-        // The route is recorded with the answer.
+        // Notes in memory that the registry serves the tag from this upstream. The metadata learns this when the
+        // upstream's answer is written to it.
         if !self.permit.registry().is_narrowed {
             cached.set_served(&self.permit.registry().registry);
         }
@@ -191,8 +199,8 @@ impl TagRequest<'_> {
         }
     }
 
-    /// Whether it is yet to be recorded that an image lacks this signature tag. The image must be cached from this upstream, so
-    /// that invented digests take no space.
+    /// Whether "this signature tag does not exist" still has to be written to the metadata. That is done only if the
+    /// signed image is cached from this upstream, so that requests for invented digests take no space.
     async fn is_first_missing_signature(&self) -> bool {
         let (view, cached) = &self.state.upstreams[self.position];
         let Some(subject) = self.state.tag.subject() else { return false };
@@ -201,11 +209,13 @@ impl TagRequest<'_> {
             && self.copies.manifests.cached(self.permit, view, &subject).await.is_some()
     }
 
-    /// Records that the upstream no longer serves a tag of which there is a copy.
+    /// Records that the upstream no longer serves a tag that is cached. `forbidden` means that the upstream denies
+    /// access to it.
     fn record_missing(&self, request: &mut ManifestRequest<'_>, forbidden: bool) {
         let (view, cached) = &self.state.upstreams[self.position];
         let now = self.copies.clock.now();
-        // A longer validity would make an expired copy usable again, so its refusal is recorded too.
+        // If the upstream denies access to the tag, that is recorded even if the cached copy has expired. Otherwise
+        // raising the configured validity would make the copy usable again.
         let is_new_refusal = |entry: &TagEntry| {
             forbidden && entry.upstream_epoch == view.upstream.epoch && entry.gone_since != Some(Timestamp(0))
         };
@@ -214,7 +224,8 @@ impl TagRequest<'_> {
         else {
             return;
         };
-        // With time zero, the copy is past any period in which it could be served.
+        // If the upstream denies access, the tag is marked as gone since time zero, so that its cached copy is never
+        // served as stale.
         entry.gone_since =
             if forbidden { Some(Timestamp(0)) } else { Some(entry.gone_since.map_or(now, |since| since.min(now))) };
         if !is_usable(view, &self.state.tag, &entry, now) {

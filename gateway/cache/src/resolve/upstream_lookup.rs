@@ -1,14 +1,13 @@
-//! Looks up a tag at the upstreams of a registry. `stale_if_error` decides when its cached copy is the answer instead.
+//! Looks up a tag at the upstreams of a registry. `fall_back_to_cached_copy` decides when its cached copy is the answer instead.
 //!
-//! A request that has a stale copy waits for the lookup, but does not run it. The lookup is a task with its own, longer deadline.
-//! Under the deadline of the request, an upstream that needs three seconds would never be heard.
+//! A request that has a stale copy waits only briefly, so the lookup runs in a task with its own, longer deadline.
+//! Under the deadline of the request, the answer of an upstream that needs three seconds would never be recorded.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use roadstead_access::authorization::Permit;
-use roadstead_base::limits::concurrency::Requesters;
 use roadstead_base::single_flight::SingleFlight;
 use roadstead_proto::cache::entry::Absence;
 use roadstead_proto::configuration::registry::UpstreamId;
@@ -17,9 +16,9 @@ use roadstead_proto::time::Timestamp;
 use roadstead_upstream::error::UpstreamAnswer;
 use roadstead_upstream::requests::deadline::Deadline;
 
+use super::fall_back_to_cached_copy::{is_outage, serve_stale, with_own_copy};
 use super::freshness::{CachedCopies, TagState};
 use super::result::{LookupKey, ResolveResult, joined_result};
-use super::stale_if_error::{is_outage, serve_stale, with_own_copy};
 use super::tag_request::TagRequest;
 use crate::fetch::error::FetchError;
 use crate::fetch::manifests::entry_of;
@@ -34,7 +33,8 @@ pub(super) struct UpstreamLookups {
 }
 
 impl UpstreamLookups {
-    /// Joins the running upstream lookup of a tag, or starts one. Confirmations up to `newer_than` do not count.
+    /// Joins the running upstream lookup of a tag, or starts one. A cached entry is used only if it was confirmed after
+    /// `newer_than`.
     pub(super) fn join<'a>(
         &'a self,
         permit: &'a Permit,
@@ -56,16 +56,18 @@ impl UpstreamLookups {
         })
     }
 
-    /// Looks up a tag without earlier answers. It joins no running lookup, which may have asked before the tag moved.
+    /// Looks up a tag at the upstreams, ignoring their cached answers. It never shares a lookup that is already
+    /// running, because that lookup may have asked the upstream before the tag changed.
     pub(super) async fn check(&self, permit: &Permit, state: &TagState) -> ResolveResult {
         for (view, _) in &state.upstreams {
             let entry = entry_of(view, permit.repository(), Reference::Tag(state.tag.clone()));
             self.copies.metadata.failures.forget_tag(&entry);
         }
-        // No confirmation counts, not even one by a gateway whose clock is ahead.
+        // The largest timestamp makes the lookup ignore every cached confirmation, even one by a gateway whose clock is
+        // ahead.
         let first =
             TagRequest { copies: &self.copies, permit, state, position: 0, newer_than: Some(Timestamp(u64::MAX)) };
-        look_up(first, &Deadline::of(&Requesters::new(permit.requester()), self.timeout)).await
+        look_up(first, &Deadline::of_one(permit.requester(), self.timeout)).await
     }
 
     /// The upstream that a lookup would send its first request to.
@@ -74,7 +76,8 @@ impl UpstreamLookups {
             let request = TagRequest { copies: &self.copies, permit, state, position, newer_than: None };
             match request.cached_answer().await {
                 Some(answer @ Ok(_)) => Ok(with_own_copy(request, answer).await?.map(|_| None)),
-                // Faults are cached for a few seconds only, so that a later pull asks this upstream.
+                // A cached failure is treated like no answer: it expires within seconds, so the predicted pull would
+                // ask this upstream.
                 Some(Err(_)) | None => Ok(UpstreamAnswer::Here(Some(view.upstream.id))),
             }
         });
@@ -90,11 +93,13 @@ fn look_up<'a>(first: TagRequest<'a>, deadline: &'a Deadline) -> BoxFuture<'a, R
         let asked_at = copies.clock.now();
         let found = ask_in_order(NamedBy::Tag, upstreams, |position, view| async move {
             let request = TagRequest { position, ..first };
-            // If its faults are skipped, half of the time is left for the next upstream.
+            // If the next upstream is asked when this one fails (`on_error = "next"`), this one gets only half of the
+            // remaining time.
             let has_next = may_be_skipped(view) && position + 1 < upstreams.len();
             let answer = request.ask(&if has_next { deadline.half() } else { deadline.clone() }).await;
             if let Ok(UpstreamAnswer::Here(_)) = answer {
-                // Later pulls ask the higher upstreams again in the background, also those that were skipped after a fault.
+                // This upstream has the tag. Note that the upstreams before it did not serve it, including those that
+                // were skipped because they failed. Later pulls ask them again in the background.
                 for (view, cached) in &state.upstreams[..position] {
                     cached.set_absence(
                         permit.registry_id(),

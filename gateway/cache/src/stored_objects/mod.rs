@@ -1,12 +1,13 @@
 //! What this gateway knows about the object store of its region: which objects it reads, which are about to be deleted,
 //! and how much space is left.
 //!
-//! An object is deleted only after every gateway of the region has closed it to new reads and finished the running ones.
-//! The gateways report that with their keep-alives ([`StoredObjects::released`]). Clients that do not read cannot delay that for
-//! long: their body then continues from another source if they read on.
+//! An object that is to be deleted is *retired*. It is deleted only after every gateway of the region has stopped
+//! starting reads of it and has finished its running reads. The gateways report that with their keep-alives
+//! ([`StoredObjects::released`]). A stalled client cannot delay the deletion for long: its read of the object is ended,
+//! and if the client resumes, the remaining bytes are fetched from elsewhere.
 //!
-//! A fixed waiting period would be simpler. But it would have to be longer than the slowest download, and the store would be full of
-//! objects that wait for its end.
+//! A fixed waiting period would be simpler. But it would have to be longer than the slowest download, and the store
+//! would fill up with objects that wait to be deleted.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
@@ -24,44 +25,51 @@ use tokio::time::Instant;
 
 use crate::metadata_cache::MetadataCache;
 
-mod reservations;
+mod when_store_is_full;
 
-pub use reservations::StoreReservation;
+pub use when_store_is_full::{StoreAs, StoreReservation};
 
-/// Most retired objects that a report lists as still read. Beyond that, the objects that were retired last wait.
+/// In each keep-alive message, the gateway lists the objects that await deletion but that it is still reading, so that
+/// they are not deleted yet. This is the maximum length of that list. If the list overflows, the deletion of the first
+/// object that does not fit is postponed too, and so is that of every object marked for deletion after it.
 const READ_OBJECTS_MAX: usize = 100;
 
-/// A client that has read nothing for this long loses its source. Clients pause while they unpack a layer, and reading on costs
-/// little if the object is still stored.
-const UNREAD_MAX: Duration = Duration::from_secs(60);
-/// The same if the object is to be deleted.
+/// If a client reads nothing for this long, its response lets go of the stored object or download that it streams from.
+/// Clients pause while they unpack a layer, and reopening the object costs little if it is still stored.
+const UNREAD_MAX: Duration = Duration::from_mins(1);
+/// If a client reads nothing for this long from an object that awaits deletion, its response lets go of the object, so
+/// that it can be deleted.
 const RETIRED_UNREAD_MAX: Duration = Duration::from_secs(10);
-/// What such objects may take because clients read them slowly, in percent of the store's limit.
+/// Percentage of the store's size limit that may be taken by objects whose deletion is waiting for clients to finish
+/// reading.
 const RETIRED_READ_MAX: u64 = 1;
-/// Beyond that, clients that read fewer bytes a second continue from another source at once. Faster ones soon end.
+/// Minimum speed, in bytes a second, for a client that reads an object that awaits deletion. It applies once such
+/// objects take too much space (`RETIRED_READ_MAX`). A slower client gets the rest of its blob from elsewhere, so that
+/// the object can be deleted. Faster clients finish soon anyway.
 const RETIRED_SPEED_MIN: u64 = 1024 * 1024;
 
-/// See the module documentation.
+/// Tracks which stored objects this gateway reads, which are due for deletion, and how much space the store has left.
 pub struct StoredObjects {
     metadata: Arc<MetadataCache>,
     reads: Mutex<Reads>,
-    /// Bytes in the store at the last check, and those that this gateway has stored since.
+    /// Bytes in use in the store: the last measured value, plus what this gateway has stored since.
     used: AtomicU64,
-    /// The part of `used` that this gateway has stored since.
+    /// The part of `used` that this gateway has stored since the last check of the store's size.
     unchecked: AtomicU64,
     /// Bytes of the objects that this gateway is storing, by group.
     reserved: Mutex<HashMap<GroupId, u64>>,
-    /// What the store may take; [`u64::MAX`] without a limit.
+    /// The size limit of the store in bytes; [`u64::MAX`] without a limit.
     limit: AtomicU64,
-    /// Whether the store has refused the last object of this gateway.
+    /// Whether this gateway's last write to the store has failed.
     is_failing: AtomicBool,
     /// Whether the store belongs to another cluster or region.
     has_other_owner: AtomicBool,
-    /// Groups with so many cache entries that no more of their manifests are recorded.
+    /// Groups (tenants) that are so far over their quota of cache entries that nothing new is cached for them.
     full_groups: Mutex<HashSet<GroupId>>,
-    /// Notified after each check of the space in use.
+    /// Notified each time the used space of the object store has been measured.
     checked: Notify,
-    /// Notified when the next check must not wait.
+    /// Notified when this gateway has stored so much that the used space of the object store should be measured again
+    /// at once.
     check_due: Notify,
 }
 
@@ -69,13 +77,14 @@ pub struct StoredObjects {
 struct Reads {
     /// Number of running reads of each object.
     running: HashMap<ObjectKey, usize>,
-    /// Objects that clients may read by a URL until this time.
+    /// Objects for which clients got a presigned URL, each with the time at which the last URL expires.
     redirected: HashMap<ObjectKey, Instant>,
-    /// Retired objects that were read when they were closed, with their size and the revision at which they were retired.
+    /// Objects that await deletion and were still being read when this gateway learned of that. Each has the metadata
+    /// revision at which its deletion was scheduled, and its size.
     closing: HashMap<ObjectKey, (Revision, u64)>,
-    /// The clients that read blobs.
+    /// The running blob responses, so that those of stalled clients can be found.
     clients: Vec<Weak<dyn ClientRead>>,
-    /// All objects that were retired up to this revision are closed.
+    /// This gateway starts no new reads of objects whose deletion was scheduled at or before this metadata revision.
     closed: Revision,
 }
 
@@ -85,25 +94,28 @@ impl Reads {
     }
 }
 
-/// A client that reads a blob.
+/// A running blob response to a client. If the client stalls, the response can be made to let go of the stored object
+/// that it streams from.
 pub trait ClientRead: Send + Sync {
-    /// The stored object that it keeps from being deleted.
+    /// The stored object that this client's read keeps from being deleted.
     fn object(&self) -> Option<ObjectKey>;
 
-    /// Releases the source of its bytes if it reads too slowly.
+    /// Lets go of the stored object or download that this response streams from, if the client is slower than
+    /// `patience` allows.
     fn release_beyond(&self, patience: Patience);
 }
 
-/// How slowly a client may read without losing its source.
+/// How slowly a client may read a blob before its response lets go of the stored object or download that it streams
+/// from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Patience {
-    /// It may pause for less than this.
+    /// The client may pause for less than this time.
     Pause(Duration),
-    /// It must read this many bytes a second, since the last such check.
+    /// The client must have read this many bytes a second on average since the previous check of its speed.
     Speed(u64),
 }
 
-/// A running read of an object, or its upload. The object is not deleted before this is dropped.
+/// A guard that keeps a stored object from being deleted while it is being read or uploaded.
 pub struct StoredRead {
     objects: Arc<StoredObjects>,
     object: ObjectKey,
@@ -134,12 +146,13 @@ impl Drop for StoredRead {
 }
 
 impl StoredObjects {
-    /// Notes whether the store has taken an object.
+    /// Notes whether a write to the store has failed.
     pub fn note_write(&self, has_failed: bool) {
         self.is_failing.store(has_failed, Ordering::Relaxed);
     }
 
-    /// Whether the last write has failed. A small blob is stored after its request has ended, so only later stories show that.
+    /// Whether the last write to the store has failed. A small blob is stored after its request has ended, so the
+    /// failure can only be shown in the traces of later requests.
     pub fn is_failing(&self) -> bool {
         self.is_failing.load(Ordering::Relaxed)
     }
@@ -149,8 +162,8 @@ impl StoredObjects {
         self.has_other_owner.load(Ordering::Relaxed)
     }
 
-    /// Returns whether that is a change.
-    pub(crate) fn set_other_owner(&self, has_other_owner: bool) -> bool {
+    /// Sets whether the store belongs to another cluster or region. Returns whether the value has changed.
+    pub fn set_other_owner(&self, has_other_owner: bool) -> bool {
         self.has_other_owner.swap(has_other_owner, Ordering::Relaxed) != has_other_owner
     }
 
@@ -184,18 +197,21 @@ impl StoredObjects {
         Some(StoredRead { objects: Arc::clone(self), object })
     }
 
-    /// Keeps an object that this gateway stores from being deleted before it is recorded.
+    /// Keeps an object that this gateway is uploading from being deleted as unreferenced, until the returned guard is
+    /// dropped. The caller holds the guard until the metadata refers to the object.
     pub fn hold(self: &Arc<Self>, object: ObjectKey) -> StoredRead {
         *self.lock().running.entry(object).or_default() += 1;
         StoredRead { objects: Arc::clone(self), object }
     }
 
-    /// Notes that a client got a URL for this object, which is valid for `expiry`.
+    /// Notes that a client was redirected to a presigned URL for this object. The object counts as being read until the
+    /// URL expires after `expiry`.
     pub fn redirected(&self, object: ObjectKey, expiry: Duration) {
         self.lock().redirected.insert(object, Instant::now() + expiry);
     }
 
-    /// Closes objects to new reads. `retired` are all objects that were retired after the previous call, up to `revision`.
+    /// Stops new reads of objects that await deletion. `retired` lists all objects whose deletion was scheduled since
+    /// the previous call, up to the metadata revision `revision`.
     pub fn close(&self, retired: &[Retired], revision: Revision) {
         let mut reads = self.lock();
         let now = Instant::now();
@@ -208,23 +224,24 @@ impl StoredObjects {
         reads.closed = reads.closed.max(revision);
     }
 
-    /// The revision up to which all retired objects are closed.
+    /// The metadata revision up to which this gateway knows of scheduled deletions. It starts no new reads of those
+    /// objects.
     pub fn closed(&self) -> Revision {
         self.lock().closed
     }
 
-    /// Adds a client to those that lose their source if they stall.
+    /// Registers a running blob response, so that it can be made to let go of its stored object if the client stalls.
     pub fn add_client(&self, client: Weak<dyn ClientRead>) {
         let clients = &mut self.lock().clients;
-        // Before it grows, so that this takes no time on average.
+        // Finished reads are removed only when the vector is full, so that the amortised cost is constant.
         if clients.len() == clients.capacity() {
             clients.retain(|client| client.strong_count() > 0);
         }
         clients.push(client);
     }
 
-    /// Releases the sources of clients that do not read. Of retired objects, only a small part of the store may wait for clients that
-    /// read slowly.
+    /// Makes the responses to stalled clients let go of their stored objects. If objects that await deletion take more
+    /// than a small part of the store, their slow readers have to let go too.
     fn release_unread(&self) {
         let (clients, closing) = {
             let reads = self.lock();
@@ -232,7 +249,8 @@ impl StoredObjects {
         };
         let mut room = if self.is_full() { 0 } else { self.limit.load(Ordering::Relaxed) / 100 * RETIRED_READ_MAX };
         let mut retired: Vec<_> = closing.iter().collect();
-        // The last ones have had the least time.
+        // The objects whose deletion was scheduled most recently get the available room first, because their readers
+        // have had the least time to finish.
         retired.sort_unstable_by_key(|(_, (revision, _))| Reverse(*revision));
         let mut patience = HashMap::new();
         for (object, (_, size)) in retired {
@@ -248,7 +266,9 @@ impl StoredObjects {
         }
     }
 
-    /// The revision up to which this gateway reads no retired object, and the exceptions.
+    /// Tells the cluster which objects this gateway no longer needs. Returns a metadata revision and a list of objects.
+    /// Every object whose deletion was scheduled up to that revision may be deleted, except the listed ones, which are
+    /// still being read.
     pub fn released(&self) -> (Revision, Vec<ObjectKey>) {
         self.release_unread();
         let mut reads = self.lock();
@@ -307,7 +327,9 @@ mod tests {
         let keys = [1, 2, 3].map(|token| ObjectKey { digest: Digest::sha256(b"x"), token: FencingToken(token) });
         let reads = keys.map(|key| objects.read(key));
         let clients = keys.map(|key| Arc::new(Client(key, Mutex::default())));
-        clients.iter().for_each(|client| objects.add_client(Arc::downgrade(client) as _));
+        for client in clients.iter() {
+            objects.add_client(Arc::downgrade(client) as _);
+        }
         let patience = || {
             objects.released();
             clients.each_ref().map(|client| client.1.lock().unwrap())

@@ -1,4 +1,4 @@
-//! Why an image could not be downloaded ahead.
+//! The errors of a warm-up, which downloads an image before any client pulls it.
 
 use std::sync::Arc;
 
@@ -12,7 +12,8 @@ use roadstead_proto::image::reference::ImageReferenceError;
 
 use crate::fetch::error::FetchError;
 
-/// `Display` is for maintainers, as for [`FetchError`].
+/// Why an image could not be downloaded ahead of its first pull. As with [`FetchError`], the `Display` text is shown to
+/// users who are not admins. `detail` adds the cause.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum WarmUpError {
     #[error("this {0}")]
@@ -35,7 +36,7 @@ pub enum WarmUpError {
     TooManyManifests(usize),
     #[error("the manifest {0} names neither layers nor further manifests in a form that Roadstead knows")]
     UnknownManifest(Digest),
-    #[error("the upstream has not confirmed the tag, so the stored image may be outdated; `cache explain` shows why")]
+    #[error("the upstream has not confirmed the tag, so the stored image may be outdated; `image explain` shows why")]
     Unconfirmed,
     #[error("the image is stored, but its signatures could not be fetched: {0}")]
     Signatures(FetchError),
@@ -48,7 +49,7 @@ pub enum WarmUpError {
 }
 
 impl WarmUpError {
-    /// The error with its cause. Only for the log and for admins.
+    /// The error message with the underlying cause. Only for the log and for admins.
     pub fn detail(&self) -> String {
         match self {
             Self::Fetch(error) | Self::Signatures(error) => error.detail(),

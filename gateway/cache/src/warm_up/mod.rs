@@ -1,7 +1,7 @@
 //! Downloads images before a client pulls them.
 //!
-//! A warm-up finds content as a pull does, but sends it to no client. It begins a download only while few others are running, so
-//! that clients come first.
+//! A warm-up finds content as a pull does, but sends it to no client. It begins a download only while few others are
+//! running, so that clients come first.
 
 mod error;
 mod platform;
@@ -17,9 +17,9 @@ use roadstead_access::authentication::Principal;
 use roadstead_access::authorization::{self, Permit, PermitError, PullTarget};
 use roadstead_api::Platform;
 use roadstead_base::headers::cache_status::CacheStatus;
-use roadstead_base::metadata::configuration_watch::Snapshots;
 use roadstead_base::oci::manifest;
 use roadstead_base::telemetry::log_limit::LogLimit;
+use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_proto::cache::entry::{ContentKind, Descriptor, EntryRef};
 use roadstead_proto::cache::object::ReferencedObject;
 use roadstead_proto::clock::Clock;
@@ -39,21 +39,23 @@ use crate::fetch::error::{FetchError, upstream_fault};
 use crate::fetch::manifests::Manifest;
 use crate::fetch::next_upstream::may_be_skipped;
 use crate::metadata_cache::MetadataCache;
+use crate::pins_and_cooldowns::{PinsAndCooldowns, ServeError};
 use crate::resolve::{Resolved, Resolver};
-use crate::steering::{ServeError, Steering};
-use crate::stored_objects::StoredObjects;
+use crate::stored_objects::{StoreAs, StoredObjects};
 
-/// Most manifests of one image: an index has one for each variant of a platform.
+/// Maximum number of manifests that are fetched for one image. An index has one for each platform variant.
 const MANIFESTS_MAX: usize = 64;
-/// How long a download waits until few others are running. Some of them may never end.
+/// A warm-up download waits until the gateway has few other downloads running, but at most this long. It then starts
+/// anyway, because the gateway may stay busy.
 const QUIET_WAIT: Duration = Duration::from_secs(30);
-/// How long a download waits for room in the store. Eviction makes some within seconds.
-const ROOM_WAIT: Duration = Duration::from_secs(60);
-/// How often a download begins that could not be stored, because others took the room meanwhile.
+/// How long a warm-up download waits for room in the store. Eviction normally makes room within seconds.
+const ROOM_WAIT: Duration = Duration::from_mins(1);
+/// Most attempts to download a blob. An attempt fails to store it if other downloads take the free room meanwhile.
 const ATTEMPTS: usize = 3;
-/// Largest blob of a signature or attestation. Larger referrers are converted images or archives of sources.
+/// Largest blob of a signature or attestation that is downloaded. Larger referrers are converted images or source
+/// archives, and are skipped.
 const SIGNATURE_MAX_BYTES: u64 = 64 * 1024 * 1024;
-/// Concurrent downloads of one image.
+/// How many blobs of one image are downloaded concurrently.
 const DOWNLOADS: usize = 4;
 
 static NO_SIGNATURES: LogLimit = LogLimit::new();
@@ -61,7 +63,7 @@ static NO_SIGNATURES: LogLimit = LogLimit::new();
 /// Downloads images and other content without a client.
 pub struct WarmUp {
     pub resolver: Arc<Resolver>,
-    pub steering: Arc<Steering>,
+    pub pins_and_cooldowns: Arc<PinsAndCooldowns>,
     pub clock: Arc<dyn Clock>,
     pub blobs: Arc<Blobs>,
     pub metadata: Arc<MetadataCache>,
@@ -81,11 +83,12 @@ pub struct WarmUpProgress {
     pub stored_bytes: u64,
 }
 
-/// What a warm-up downloads, and with whose access.
+/// The parameters for downloading an image ahead of its first pull: on whose behalf, from which registry, and for which
+/// platforms.
 #[derive(Debug, Clone, Copy)]
 pub struct WarmUpRequest<'a> {
     pub principal: &'a Principal,
-    /// Whether the principal may pull without a token.
+    /// Whether the gateway allows this request to pull anonymously, whatever the registry's own setting says.
     pub anonymous_pull: bool,
     pub registry: RegistryId,
     pub platforms: &'a [Platform],
@@ -95,9 +98,10 @@ pub struct WarmUpRequest<'a> {
 #[derive(Debug)]
 pub struct WarmImage {
     pub progress: WarmUpProgress,
-    /// For the repository that the name means, at the upstream that has it.
+    /// The authorisation to pull the repository that the image name resolved to, restricted to the upstream that has
+    /// the image.
     pub permit: Permit,
-    /// Usually the configuration.
+    /// The first blob of the image, usually its configuration. It is used to check whether the image is still stored.
     first_blob: Option<Digest>,
 }
 
@@ -109,11 +113,12 @@ pub(crate) struct ImageContent<'a> {
 }
 
 impl WarmUp {
-    /// Checks the tag of an image with its upstream, and downloads what a pull gets: its manifests, configurations, layers and signatures. Returns when all are
-    /// stored.
+    /// Checks the tag of an image with its upstream, and downloads what a pull gets: its manifests, configurations,
+    /// layers and signatures. Returns when all are stored.
     ///
     /// # Errors
-    /// If the principal may not pull it, or a part could not be confirmed, fetched or stored. The other parts stay.
+    /// If the principal may not pull the image, the upstream does not confirm the tag, or a part cannot be fetched or
+    /// stored. Parts that were already stored stay in the cache.
     pub async fn image(
         &self,
         request: WarmUpRequest<'_>,
@@ -124,20 +129,21 @@ impl WarmUp {
         let reference = name.reference_or_latest();
         let (permit, current) = self.resolve(request, name, &reference).await?;
         let reference = permit.other_reference(&reference).unwrap_or(reference);
-        let permit = self.steering.without_foreign_pin(&permit, &reference).await.unwrap_or(permit);
+        let permit = self.pins_and_cooldowns.without_foreign_pin(&permit, &reference).await.unwrap_or(permit);
         let is_stale = matches!(current.status, CacheStatus::Stale { .. });
         let newest = current.manifest.digest;
-        let Resolved { manifest, upstream, .. } = match self.steering.select(&permit, &reference, current).await {
-            Ok(served) => served.resolved,
-            Err(ServeError::Refused(denial)) => return Err(WarmUpError::Denied(denial)),
-            Err(ServeError::Fetch(error)) => return Err(error.into()),
-        };
-        // An image that is kept warm is in use, although no client may pull it for long.
-        for reference in [reference, Reference::Digest(manifest.digest)] {
-            let repository = permit.repository().clone();
-            self.usage.record_revalidation(permit.group(), EntryRef { upstream, repository, reference });
-        }
-        // The image must not depend on the cache entries of another upstream.
+        let Resolved { manifest, upstream, .. } =
+            match self.pins_and_cooldowns.select(&permit, &reference, current).await {
+                Ok(served) => served.resolved,
+                Err(ServeError::Refused(denial)) => return Err(WarmUpError::Denied(denial)),
+                Err(ServeError::Fetch(error)) => return Err(error.into()),
+            };
+        // A warm-up counts as a use of the image, so that the image is not evicted although no client may pull it for a
+        // long time.
+        self.record_use(&permit, upstream, reference);
+        self.record_use(&permit, upstream, Reference::Digest(manifest.digest));
+        // The rest of the image is fetched from the manifest's upstream only, so that it does not depend on the cache
+        // entries of another upstream.
         let whole = permit;
         let permit = whole.registry().upstream(upstream).map_or_else(|| whole.clone(), |view| whole.at(view));
         let ImageContent { manifests, blobs, missing } = self.content(&permit, &manifest, request.platforms).await?;
@@ -170,7 +176,9 @@ impl WarmUp {
                 Err(error) => {
                     warn!(upstream = %view.label, repository = %whole.repository(), error = error.detail(), "an upstream could not be asked for the signatures of an image")
                 }
-                // The name of a private image is not sent to upstreams that its pull does not reach.
+                // The image came from an upstream with credentials, so it may be private. The remaining upstreams are
+                // not asked for signatures, because that would reveal the image's name to upstreams that a normal pull
+                // never reaches.
                 Ok(()) if is_source && view.upstream.settings.has_account() && !may_be_skipped(view) => break,
                 Ok(()) => {}
             }
@@ -178,7 +186,8 @@ impl WarmUp {
         Ok(WarmImage { progress: progress(bytes), permit, first_blob: blobs.first().map(|blob| blob.digest) })
     }
 
-    /// Downloads an image that a cooldown holds, so that it is complete when its turn comes.
+    /// Downloads an image that a rule still withholds from clients because it is too new. It is then fully cached by
+    /// the time that clients may pull it.
     pub(crate) async fn held_image(
         &self,
         permit: &Permit,
@@ -187,15 +196,19 @@ impl WarmUp {
     ) -> Result<(), WarmUpError> {
         let reference = Reference::Digest(digest);
         let Resolved { manifest, upstream, .. } = self.resolver.manifest(permit, &reference).await?;
-        let entry = EntryRef { upstream, repository: permit.repository().clone(), reference };
-        self.usage.record_revalidation(permit.group(), entry);
+        self.record_use(permit, upstream, reference);
         for blob in self.content(permit, &manifest, platforms).await?.blobs {
-            self.blob(permit, &blob.digest, blob.size, false, |_| ()).await?;
+            self.blob(permit, &blob.digest, blob.size, StoreAs::New, |_| ()).await?;
         }
         Ok(())
     }
 
-    /// Resolves a name as a pull does, but by new answers of the upstreams.
+    fn record_use(&self, permit: &Permit, upstream: UpstreamId, reference: Reference) {
+        let entry = EntryRef { upstream, repository: permit.repository().clone(), reference };
+        self.usage.record_revalidation(permit.group(), entry);
+    }
+
+    /// Resolves an image name as a pull does, but asks the upstreams again even if the tag is cached.
     async fn resolve(
         &self,
         request: WarmUpRequest<'_>,
@@ -217,7 +230,8 @@ impl WarmUp {
         })?;
         let attempt = |permit: Permit| async move {
             let reference = permit.other_reference(reference).unwrap_or_else(|| reference.clone());
-            // The upstream may have deleted a tag that is pinned.
+            // If a rule pins the tag to a digest, that digest is fetched, because the upstream may have deleted the
+            // tag.
             let pin = reference.tag().and_then(|tag| permit.rules().choose(tag, &[]).ok()?);
             self.manifest(&permit, &pin.map_or(reference, |pin| Reference::Digest(pin.digest))).await
         };
@@ -236,7 +250,8 @@ impl WarmUp {
         }
     }
 
-    /// Fetches a manifest. A tag is checked with its upstream.
+    /// Fetches a manifest, and waits out short rate limits. A tag is revalidated with its upstream even if it is
+    /// cached.
     async fn manifest(&self, permit: &Permit, reference: &Reference) -> Result<Resolved, FetchError> {
         let request = || async move {
             match reference {
@@ -296,13 +311,15 @@ impl WarmUp {
         Ok(ImageContent { manifests: manifests.into_keys().collect(), ..content })
     }
 
-    /// Fetches what a client asks one upstream for to verify these manifests, or the answer that there is none.
+    /// Fetches the signatures, attestations and referrers of these manifests from one upstream. If there are none, that
+    /// answer is cached.
     async fn signatures(&self, permit: &Permit, subjects: &[Digest]) -> Result<(), WarmUpError> {
         for tag in subjects.iter().flat_map(Tag::signatures) {
             match self.signature(permit, &tag).await {
                 Ok(()) | Err(WarmUpError::Fetch(FetchError::NotFound)) => {}
                 Err(WarmUpError::Fetch(error)) if error.is_temporary() => return Err(WarmUpError::Signatures(error)),
-                // Some registries always answer like this, also to a client.
+                // A permanent error does not fail the warm-up: some registries always answer requests for signatures
+                // with an error.
                 Err(WarmUpError::Fetch(_)) if !NO_SIGNATURES.allows() => {}
                 Err(WarmUpError::Fetch(error)) => {
                     warn!(repository = %permit.repository(), %tag, error = error.detail(), "a warm-up leaves out signatures that the upstream does not deliver");
@@ -318,13 +335,14 @@ impl WarmUp {
         let mut blobs = manifest::remote_blobs(&tagged);
         for referrer in manifest::index_entries(&tagged).into_iter().take(MANIFESTS_MAX) {
             match self.manifest(permit, &Reference::Digest(referrer.digest)).await {
-                // A fallback tag may list deleted manifests.
+                // A referrers list that comes from the fallback tag of the OCI specification may name deleted
+                // manifests.
                 Err(FetchError::NotFound) => {}
                 found => blobs.extend(manifest::remote_blobs(&found?.manifest.bytes)),
             }
         }
         for blob in blobs.iter().filter(|blob| blob.size <= SIGNATURE_MAX_BYTES) {
-            self.blob(permit, &blob.digest, blob.size, false, |_| ()).await?;
+            self.blob(permit, &blob.digest, blob.size, StoreAs::New, |_| ()).await?;
         }
         Ok(())
     }
@@ -336,7 +354,7 @@ impl WarmUp {
         found.is_ok_and(|found| found.known.is_empty())
     }
 
-    /// Reports the bytes of a blob to `add` as they arrive.
+    /// Downloads a blob, and reports each increase of its received bytes to `add`.
     async fn counted_blob(
         &self,
         permit: &Permit,
@@ -347,47 +365,45 @@ impl WarmUp {
         let received = AtomicU64::new(0);
         let add_up_to =
             |now: u64| add(now.min(size).saturating_sub(received.fetch_max(now.min(size), Ordering::Relaxed)));
-        self.blob(permit, &digest, size, false, add_up_to).await?;
+        self.blob(permit, &digest, size, StoreAs::New, add_up_to).await?;
         add_up_to(size);
         Ok(())
     }
 
-    /// Downloads a blob unless it is stored. The replacement of an unreadable object needs no room.
+    /// Downloads a blob unless it is stored.
     pub async fn blob(
         &self,
         permit: &Permit,
         digest: &Digest,
         size: u64,
-        is_replacement: bool,
+        store_as: StoreAs,
         received: impl Fn(u64) + Sync,
     ) -> Result<(), WarmUpError> {
         if self.objects.has_other_owner() {
             return Err(WarmUpError::OtherOwner);
         }
         for _ in 0..ATTEMPTS {
-            let _ = tokio::time::timeout(QUIET_WAIT, self.blobs.quiet()).await;
+            let _ = tokio::time::timeout(QUIET_WAIT, self.blobs.downloads.quiet()).await;
             let stored = self.metadata.look_up(permit.registry(), permit.repository(), digest).await;
             let is_stored = stored.is_ok_and(|found| !found.known.is_empty());
-            if !is_stored && !is_replacement && !self.objects.until_room(size, ROOM_WAIT).await {
+            if !is_stored && store_as == StoreAs::New && !self.objects.until_room(size, ROOM_WAIT).await {
                 break;
             }
             let source = within_rate_limit(|| self.blobs.find(permit, digest, &[]), |_| None).await?;
             let upstream = source.upstream;
-            let repository = permit.repository().clone();
             if source.until_stored(&received).await {
-                // A prefetch may have stored it. From now on it is not deleted before others.
-                self.usage.record_revalidation(
-                    permit.group(),
-                    EntryRef { upstream, repository, reference: Reference::Digest(*digest) },
-                );
+                // Records a use of the blob. If a prefetch has stored it, it would otherwise be evicted first, as never
+                // used.
+                self.record_use(permit, upstream, Reference::Digest(*digest));
                 return Ok(());
             }
         }
         Err(WarmUpError::NotStored(*digest))
     }
 
-    /// Fetches a missing or damaged object again, through one of the registries that may serve it. Returns whether it is stored.
-    pub(crate) async fn repair(&self, object: &ReferencedObject) -> bool {
+    /// Fetches a missing or damaged object again, through one of the registries that may serve it. Returns whether it
+    /// is stored.
+    pub async fn repair(&self, object: &ReferencedObject) -> bool {
         self.metadata.mark_unreadable(object.object);
         let digest = &object.object.digest;
         for (upstream, repository) in &object.references {
@@ -399,11 +415,11 @@ impl WarmUp {
                 ContentKind::Manifest => {
                     self.resolver.fetch_digest(&permit, digest).await.map(drop).map_err(Into::into)
                 }
-                ContentKind::Blob => self.blob(&permit, digest, object.stored.size, true, |_| ()).await,
+                ContentKind::Blob => self.blob(&permit, digest, object.stored.size, StoreAs::Replacement, |_| ()).await,
             };
             match repaired {
                 Ok(()) => return true,
-                // Another repository would not help.
+                // The store did not accept the object, so fetching it through another repository would not help.
                 Err(WarmUpError::NotStored(_)) => return false,
                 Err(_) => {}
             }
@@ -411,7 +427,8 @@ impl WarmUp {
         false
     }
 
-    /// A permit for a repository of an upstream, by the first registry that allows it.
+    /// Authorises a pull of `repository` from one upstream, through any registry that allows it. `None` if no registry
+    /// does.
     fn permit_at(&self, upstream: UpstreamId, repository: &RepositoryName) -> Option<Permit> {
         let snapshot = self.snapshots.current();
         snapshot.registries.iter().find_map(|(registry, view)| {
@@ -426,7 +443,7 @@ impl WarmUp {
                 account: None,
                 now: self.clock.now(),
             };
-            // The gateway itself needs no token.
+            // The gateway pulls on its own behalf, so anonymous access is granted regardless of the registry's setting.
             let permit = authorization::decide(&snapshot, &Principal::Anonymous, target, true).ok()?;
             permit.registry().upstream(upstream).is_some().then(|| permit.at(view))
         })

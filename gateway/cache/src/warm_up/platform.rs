@@ -15,8 +15,8 @@ fn includes(wanted: &Platform, stated: &EntryPlatform) -> bool {
     wanted.os == stated.os && wanted.architecture == stated.architecture && is_variant
 }
 
-/// The entries of an index that a client of the wanted platform may pull. Those without a platform count only if no entry states
-/// the wanted one, as for containerd.
+/// The entries of an index that a client of the wanted platform may pull. As in containerd, entries without a platform
+/// count only if no entry states the wanted platform.
 pub(super) fn select(wanted: &Platform, entries: &[IndexEntry]) -> Vec<Digest> {
     let digests = |is_selected: &dyn Fn(Option<&EntryPlatform>) -> bool| -> Vec<Digest> {
         entries.iter().filter(|entry| is_selected(entry.platform.as_ref())).map(|entry| entry.digest).collect()

@@ -1,4 +1,5 @@
-//! No client waits for a warm-up, so it waits out short rate limits.
+//! Retries a request that hit a short rate limit while an image is downloaded ahead of its first pull. Such a download
+//! can afford to wait, because no client waits for it.
 
 use std::time::Duration;
 
@@ -7,10 +8,12 @@ use roadstead_proto::limits;
 
 use crate::fetch::error::FetchError;
 
-/// How long a request waits for the rate limit of its upstream in all. ECR Public limits by the second, Docker Hub by the hour.
+/// How long a request waits in total for the rate limit of its upstream. This covers limits by the second, as at ECR
+/// Public, but not limits by the hour, as at Docker Hub.
 const RATE_LIMIT_WAIT: Duration = Duration::from_secs(30);
 
-/// Repeats a request while a rate limit is about to end. `hidden` returns the error behind a result that is only a stale copy.
+/// Repeats a request while it is rate-limited and the limit ends soon. A successful result may be a stale copy that was
+/// served because of a rate limit. For such a result, `hidden` returns the upstream's error.
 pub(super) async fn within_rate_limit<T, F: Future<Output = Result<T, FetchError>>>(
     request: impl Fn() -> F,
     hidden: impl Fn(&T) -> Option<FetchError>,

@@ -12,11 +12,10 @@ use http::{HeaderValue, Method};
 use http_body_util::BodyExt as _;
 use roadstead_access::authentication::{AuthenticatedPrincipal, Principal};
 use roadstead_api::{ObjectLine, PrincipalLine, Record, RecordBody, RecordKind};
-use roadstead_base::metadata::configuration_watch::Snapshots;
-use roadstead_base::metadata::snapshot::Snapshot;
-use roadstead_base::metrics::AuditMetrics;
 use roadstead_base::secrets::encryption::Keyring;
 use roadstead_base::telemetry::Telemetry;
+use roadstead_metadata::configuration_watch::Snapshots;
+use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::clock::ManualClock;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, TokenId, UpstreamId};
 use roadstead_proto::configuration::token::{Role, Token, TokenHash};
@@ -40,15 +39,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::audited_requests::is_audited;
 use super::body::AuditedBody;
-use super::log::{AUDIT_QUEUE, AuditLog};
+use super::queue::{AUDIT_QUEUE, AuditLog};
 use super::read::{
-    AUDIT_QUERIES_PER_GROUP_MAX, AUDIT_READ_FILES_MAX, AUDIT_READ_TIMEOUT, AuditFilter, AuditPage, AuditReader,
-    AuditSearch,
+    AUDIT_QUERIES_PER_GROUP_MAX, AUDIT_READ_FILES_MAX, AuditFilter, AuditPage, AuditReader, AuditSearch,
 };
 use super::record::{AuditedPull, ChangeRecord, PullOutcome, PullRecord, ResolvedNames};
 use super::retention::AUDIT_KEPT_DAYS;
 use super::segment::SegmentFormat;
 use super::{AuditRetention, AuditSpace, AuditStorage, AuditTasks, RequestObserver, StoredDays, open, spool};
+use crate::metrics::RecordMetrics;
 
 const KEY: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
 /// Noon of 2026-11-27.
@@ -116,23 +115,17 @@ async fn fixture_with(
         sequence,
         floor: FreeSpaceFloor(0),
     };
-    let metrics = AuditMetrics::new(&telemetry.meter());
+    let metrics = RecordMetrics::new(&telemetry.meter());
     let observed = Arc::default();
-    let opened = open(
-        storage,
-        Box::new(Arc::clone(&observed)),
-        Arc::new(snapshots),
-        Arc::clone(&clock) as Arc<_>,
-        metrics.clone(),
-    )
-    .unwrap();
+    let opened =
+        open(storage, Box::new(Arc::clone(&observed)), Arc::new(snapshots), Arc::clone(&clock) as Arc<_>, metrics)
+            .unwrap();
     let (log, tasks, reader) = opened;
     let retention = AuditRetention {
         segments: segments.clone(),
         space,
         log: Arc::clone(&log),
         clock: Arc::new(roadstead_base::reference_clock::ReferenceClock::new(Arc::clone(&clock) as Arc<_>)),
-        metrics,
     };
     retention.clock.record(roadstead_base::reference_clock::TimeSource::Bucket, "the bucket".to_owned(), NOON);
     Fixture { log, tasks, reader, retention, observed, clock, meta, store, segments, telemetry, dir }
@@ -386,7 +379,6 @@ async fn a_record_is_read_from_the_spool_at_once_and_from_the_store_a_minute_lat
     assert_eq!((fixture.images().await, fixture.spooled()), (vec!["a/b:1".to_owned()], 0));
     let [name] = &fixture.stored(TODAY).await[..] else { panic!("one segment") };
     assert!(name.file().starts_with("gw-001795780800000-"), "{name}");
-    assert!(fixture.has_metric("roadstead_audit_records_total", " 1"));
 }
 
 #[tokio::test]
@@ -462,10 +454,7 @@ async fn a_file_is_deleted_only_after_its_upload() {
     assert!(!fixture.upload().await);
     assert_eq!((fixture.spooled(), fixture.stored(TODAY).await.len()), (1, 1));
     assert_eq!(fixture.images().await.len(), 1, "a record in both places is returned once");
-    assert!(
-        fixture.has_metric("roadstead_audit_segments_total", "failed")
-            && fixture.has_metric("roadstead_audit_waiting_bytes", "")
-    );
+    assert!(fixture.has_metric("roadstead_audit_segments_total", "failed"));
     assert!(fixture.upload().await);
     assert_eq!((fixture.spooled(), fixture.stored(TODAY).await.len(), fixture.images().await.len()), (0, 1, 1));
 }
@@ -504,7 +493,7 @@ async fn anonymous_pulls_leave_room_in_the_queue() {
     let (log, mut events) = AuditLog::new(
         Arc::default(),
         Arc::new(ManualClock::at(NOON)),
-        AuditMetrics::new(&Telemetry::new().unwrap().meter()),
+        RecordMetrics::new(&Telemetry::new().unwrap().meter()),
     );
     for principal in std::iter::repeat_n(Principal::Anonymous, AUDIT_QUEUE).chain([ci()]) {
         log.pull(AuditedPull { principal, ..audited_pull("a/b:1", Method::GET) }, outcome(200, "hit"), 1);
@@ -589,7 +578,6 @@ async fn the_oldest_days_of_a_log_that_is_too_large_are_deleted() {
         names.iter().map(SegmentName::file).collect::<Vec<_>>(),
         ["gw-000000000060000-1.jsonl.gz", "gw-000000000120000-2.jsonl.gz"]
     );
-    assert!(fixture.has_metric("roadstead_audit_stored_bytes", " 8192"));
 }
 
 #[tokio::test]
@@ -632,7 +620,7 @@ async fn changed_and_forged_files_are_reported() {
     };
     assert_eq!(is_unverified(&fixture).await, [false]);
     assert!(!fixture.has_metric("roadstead_audit_unverified_total", ""));
-    // The same content under another name, and a file that was written with another key.
+    // Stores a file's content under another name, and a file that was written with another key.
     let name = &fixture.stored(TODAY).await[0];
     let file = fixture.segments.get(name, 1 << 20).await.unwrap();
     let copy = SegmentName::new(TODAY, name.file().replace("gw-", "gx-")).unwrap();
@@ -775,8 +763,8 @@ async fn a_slow_query_reports_how_far_it_got_and_blocks_no_other_group() {
     let began = tokio::time::Instant::now();
     let ((outcome, at), slow) = tokio::join!(other.map(|page| (page, began.elapsed())), join_all(slow));
     assert_eq!(outcome, all[..20]);
-    assert!(at < AUDIT_READ_TIMEOUT, "{at:?}");
-    assert!(began.elapsed() < 3 * AUDIT_READ_TIMEOUT, "{:?}", began.elapsed());
+    assert!(at < limits::SCAN_TIMEOUT, "{at:?}");
+    assert!(began.elapsed() < 3 * limits::SCAN_TIMEOUT, "{:?}", began.elapsed());
     let page = slow.into_iter().next().unwrap().unwrap();
     let back_to = page.looked_back_to.expect("the query read everything");
     assert!(page.records.len() > 1000 && images(&page) == all[..page.records.len()]);
@@ -792,11 +780,11 @@ async fn a_filter_matches_the_fields_of_a_record() {
         let (log, mut events) = AuditLog::new(
             Arc::default(),
             Arc::new(ManualClock::at(NOON)),
-            AuditMetrics::new(&Telemetry::new().unwrap().meter()),
+            RecordMetrics::new(&Telemetry::new().unwrap().meter()),
         );
         log.pull(pull, PullOutcome { upstream: Some(UpstreamId(upstream)), ..outcome(200, "hit") }, 1);
         match events.try_recv() {
-            Ok(super::log::AuditEvent::Pull(pull)) => {
+            Ok(super::queue::AuditEvent::Pull(pull)) => {
                 let names = ResolvedNames { group: Some(GroupId(1)), upstream: None };
                 serde_json::from_slice::<Record>(&pull.line("gw", names)).unwrap()
             }

@@ -1,5 +1,6 @@
-//! The body of a pull. The pull is recorded when its body was sent or dropped, because only then the number of bytes is
-//! known. A long download is also recorded while it runs, so that a killed process does not lose hours of it.
+//! A response body that writes the audit record of its pull. The record is written when the body has been sent or
+//! dropped, because only then is the number of bytes known. A long download also gets interim records, so that a killed
+//! process does not lose hours of it.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,22 +13,23 @@ use http_body::{Frame, SizeHint};
 use roadstead_proto::time::Monotonic;
 use tracing::warn;
 
-use super::log::AuditLog;
+use super::queue::AuditLog;
 use super::record::{AuditedPull, PullOutcome};
 
-/// How often a running download is recorded. A killed process loses at most this much of it.
+/// How often a running download gets an interim audit record. If the process is killed, at most this much of the
+/// download is missing from the log.
 const AUDIT_PROGRESS_EVERY: Duration = Duration::from_secs(30);
 
 /// A response body that records its pull when it ends.
 pub struct AuditedBody {
     body: Body,
-    /// Bytes since the previous record.
+    /// Bytes sent to the client since the previous audit record of this pull.
     sent: u64,
     recorded_at: Monotonic,
     log: Arc<AuditLog>,
-    /// Names the cause of a failed body in one word.
+    /// Turns an error of the body into the one-word reason for the audit record.
     cause: fn(&axum::Error) -> String,
-    /// `None` once it is recorded.
+    /// The data for the audit record. Taken when the final record is written.
     pull: Option<(AuditedPull, PullOutcome)>,
 }
 
@@ -42,7 +44,8 @@ impl AuditedBody {
         Self { body, sent: 0, recorded_at: log.monotonic(), log, cause, pull: Some((pull, outcome)) }
     }
 
-    /// The client only sees its connection break. The log and the audit record have the cause, under the request id.
+    /// Logs the failure of the body and notes it for the audit record, under the request id. The client only sees its
+    /// connection break.
     fn failed(&mut self, error: &axum::Error) {
         if let Some((pull, outcome)) = &mut self.pull {
             let image = &pull.repository;
@@ -54,7 +57,8 @@ impl AuditedBody {
 
     fn sent(&mut self, bytes: usize) {
         self.sent += bytes as u64;
-        // The last record of the pull follows immediately.
+        // At the end of the body no interim record is written, because the final record of the pull follows
+        // immediately.
         if http_body::Body::is_end_stream(&self.body) {
             return;
         }

@@ -1,8 +1,8 @@
 //! The audit log: every pull and every change, as a line of JSON.
 //!
-//! A request or change puts a record into a queue. One task writes the records to files on the local disk, and another uploads each
-//! closed file to the object store as a segment. A search reads both. The size and the age of a segment are limited in
-//! `roadstead_proto::limits` (`AUDIT_…`).
+//! A request or change puts a record into a queue. One task writes the records to files on the local disk (the
+//! *spool*), and another uploads each closed file to the object store as a segment. A search reads both. The size and
+//! the age of a segment are limited in `roadstead_proto::limits` (`AUDIT_…`).
 //!
 //! # What can be lost
 //!
@@ -13,14 +13,14 @@
 
 pub mod audited_requests;
 pub mod body;
-pub mod log;
+mod files;
+pub mod queue;
 pub mod read;
 pub mod record;
 pub mod refused_sign_ins;
 mod repeated_events;
 mod retention;
 pub mod segment;
-mod segment_cache;
 mod space_limit;
 mod spool;
 mod tail;

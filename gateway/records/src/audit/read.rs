@@ -1,4 +1,5 @@
-//! Reads audit records, newest first, from the spool of this gateway and the segments of all gateways of its region.
+//! Reads audit records, newest first, from this gateway's local files and from the files that all gateways of its
+//! region have uploaded.
 //!
 //! Records that another gateway has not uploaded yet are missing: about its last minute. A query reads a bounded amount
 //! of data. If it reaches that bound or takes too long, the page says how far back it looked, and the client can
@@ -7,7 +8,6 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::StreamExt as _;
 use roadstead_api::{Record, RecordBody, RecordKind};
@@ -20,34 +20,33 @@ use roadstead_proto::time::Timestamp;
 use roadstead_storage::object::Segments;
 use tokio::time::timeout;
 
+pub use super::files::AuditError;
+use super::files::{AuditFiles, SegmentSource};
 use super::record::SEVERAL;
 use super::segment::SegmentFormat;
-pub use super::segment_cache::ReadError;
-use super::segment_cache::{AuditFiles, SegmentSource};
 use super::tail::{SegmentTail, is_pull, time_of};
+use crate::metrics::RecordMetrics;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
-use roadstead_base::metrics::AuditMetrics;
 
 /// Most files that one audit query reads: eight hours of a gateway that writes one a minute.
 pub(super) const AUDIT_READ_FILES_MAX: usize = 500;
-/// How long an audit query may run: half the usual timeout of proxies. The response then contains the position that the search reached.
-pub(super) const AUDIT_READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// Most concurrent audit queries of one group, so that long queries do not block other groups.
+/// Maximum number of concurrent audit queries of one group (tenant), so that its long queries do not block other
+/// groups.
 pub(super) const AUDIT_QUERIES_PER_GROUP_MAX: usize = 2;
 
 /// Most bytes that a query reads.
 const AUDIT_READ_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// Concurrent queries. Each holds up to three segments in memory.
+/// Maximum number of concurrent audit queries. Each holds up to three log files in memory.
 const AUDIT_QUERIES_MAX: usize = 4;
 
-/// Segments that a query reads concurrently, and holds in memory.
+/// Number of audit log files that one query reads concurrently and holds in memory.
 const CONCURRENT_READS: usize = 2;
-/// The lines of a segment that stay in memory: some 200 records, or two of the largest pages.
+/// Bytes at the end of an audit log file that are cached in memory: some 200 records, or two of the largest pages.
 const TAIL_BYTES: usize = 128 * 1024;
-/// Lines are kept of this many of the newest segments of a query. Of the others, only the times of their newest records.
+/// A query caches the last lines of at most this many log files, newest first. For older files it caches only the times
+/// of their newest records.
 const TAILS_PER_QUERY: usize = 32;
 
-#[derive(Debug)]
 pub struct AuditReader {
     files: AuditFiles,
     /// Limits concurrent queries by the group of the caller.
@@ -56,9 +55,9 @@ pub struct AuditReader {
 
 #[derive(Debug, Clone, Default)]
 pub struct AuditSearch {
-    /// Inclusive.
+    /// Start of the time range to search (inclusive).
     pub from: Timestamp,
-    /// Exclusive.
+    /// End of the time range to search (exclusive).
     pub to: Timestamp,
     pub filter: AuditFilter,
     /// Number of newest matching records to leave out: those of earlier pages.
@@ -74,11 +73,13 @@ pub struct AuditFilter {
     pub group: Option<u64>,
     pub registry: Option<u64>,
     pub upstream: Option<u64>,
-    /// Matches pulls only.
+    /// Filter by image. Only records of pulls can match.
     pub image: Option<ImageFilter>,
-    /// Filter by principal name (substring match), by the whole subject of a person, or by `team:NAME`.
+    /// Filter by principal. The text matches a part of the principal's name, or a person's whole subject identifier.
+    /// `team:NAME` matches a team.
     pub principal: Option<String>,
-    /// Only pulls whose error contains this text. With the kind `Change`, only such changes.
+    /// Matches only pulls whose error contains this text. If `kind` is `Change`, it matches refused changes whose
+    /// outcome contains the text.
     pub error: Option<String>,
 }
 
@@ -92,7 +93,8 @@ pub struct AuditPage {
 }
 
 impl AuditSearch {
-    /// The time of the newest record before a tail, if a record there may match.
+    /// The time of the newest record in the uncached part of a log file, which precedes the cached last lines (`tail`).
+    /// `None` if no record in that part can match this search.
     fn newest_before(&self, tail: &SegmentTail) -> Option<Timestamp> {
         let newest =
             if self.filter.kind == Some(RecordKind::Change) { tail.earlier_change } else { tail.earlier_record };
@@ -130,7 +132,7 @@ fn has_error(record: &Record, wanted: Option<RecordKind>, text: &str) -> bool {
 fn matches_principal(text: &str, record: &Record) -> bool {
     let name = record.principal.short();
     match text.strip_prefix("team:") {
-        // After its account, the name of a job has the number of the job.
+        // The name of a CI job is its account, a space and the job's number. Only the account determines the team.
         Some(wanted) if record.principal.kind == "job" => name.split(' ').next().map(team) == Some(wanted),
         Some(wanted) => name == wanted,
         None => record.principal.subject.as_deref() == Some(text) || name.to_lowercase().contains(&text.to_lowercase()),
@@ -139,7 +141,7 @@ fn matches_principal(text: &str, record: &Record) -> bool {
 
 fn matches_image(image: &ImageFilter, record: &Record) -> bool {
     let RecordBody::Pull(pull) = &record.body else { return false };
-    // A record that stands for pulls of several images may include this one.
+    // The image is `*` in a record that sums up pulls of several images. Such a record matches every image filter.
     if pull.image == SEVERAL {
         return true;
     }
@@ -149,13 +151,14 @@ fn matches_image(image: &ImageFilter, record: &Record) -> bool {
         || requested.is_some_and(|(repository, reference)| image.matches(repository, reference))
 }
 
-/// Adds the newest matching records of some lines to `found`. Only lines whose time is new enough are parsed.
+/// Searches the lines of one audit log file, and adds the newest matching records to `found`. A line is parsed only if
+/// its time is new enough to make the result.
 async fn scan_lines(
     tail: Arc<SegmentTail>,
     source: usize,
     query: &AuditSearch,
     found: &mut NewestRecords,
-) -> Result<(), ReadError> {
+) -> Result<(), AuditError> {
     if tail.lines.is_empty() {
         return Ok(());
     }
@@ -169,7 +172,7 @@ async fn scan_lines(
             if Some(at) <= floor.max(newest.floor()) || (filter.kind == Some(RecordKind::Change) && is_pull(line)) {
                 continue;
             }
-            // A torn line is the end of a file whose process was killed. It is not a record.
+            // A line that does not parse is skipped. It is the incomplete last line of a file whose process was killed.
             let Ok(mut record) = serde_json::from_slice::<Record>(line) else { continue };
             record.is_unverified = !tail.is_verified;
             if filter.matches(&record) {
@@ -178,7 +181,7 @@ async fn scan_lines(
         }
         newest
     });
-    found.merge(scan.await.map_err(|_| ReadError::ShuttingDown)?);
+    found.merge(scan.await?);
     Ok(())
 }
 
@@ -198,12 +201,13 @@ impl NewestRecords {
         }
     }
 
-    /// The time of the oldest record, once the set is full. Records that are found later have to be newer.
+    /// The time of the oldest collected record, once `max_records` are collected. From then on, only newer records can
+    /// make the result.
     fn floor(&self) -> Option<Timestamp> {
         self.records.keys().next().map(|(oldest, _, _)| *oldest).filter(|_| self.records.len() == self.max_records)
     }
 
-    /// Whether no record before `at` can be among the newest any more.
+    /// Whether records older than `at` can no longer make the result, because enough newer ones are collected.
     fn excludes_before(&self, at: Timestamp) -> bool {
         Some(at) <= self.floor()
     }
@@ -220,34 +224,36 @@ impl NewestRecords {
 /// The progress of a query.
 struct ScanState {
     newest: NewestRecords,
-    /// Everything from this time on was read.
+    /// All records from this time onwards have been read.
     back_to: Timestamp,
 }
 
 impl AuditReader {
-    pub(super) fn new(dir: PathBuf, segments: Segments, format: SegmentFormat, metrics: AuditMetrics) -> Self {
+    pub(super) fn new(dir: PathBuf, segments: Segments, format: SegmentFormat, metrics: RecordMetrics) -> Self {
         let slots = ConcurrencyLimits::new(AUDIT_QUERIES_MAX, AUDIT_QUERIES_PER_GROUP_MAX);
         Self { files: AuditFiles::new(dir, segments, format, metrics), slots }
     }
 
-    /// Returns a page of records for a group. A query that takes too long returns what it found until then.
+    /// Returns a page of the records that match `query`. `group` is the caller's tenant, whose concurrent queries are
+    /// limited. A query that takes too long returns what it found until then.
     ///
     /// # Errors
-    /// If the spool or the object store cannot be read, or too many other queries are running.
-    pub async fn read(&self, group: GroupId, query: &AuditSearch) -> Result<AuditPage, ReadError> {
-        let slot = timeout(AUDIT_READ_TIMEOUT, self.slots.take(&group));
-        let _slot = slot.await.map_err(|_| ReadError::Busy)?;
-        // One record more than the page shows whether another page follows.
+    /// If the local files or the object store cannot be read, or too many other queries are running.
+    pub async fn read(&self, group: GroupId, query: &AuditSearch) -> Result<AuditPage, AuditError> {
+        let slot = timeout(limits::SCAN_TIMEOUT, self.slots.take(&group));
+        let _slot = slot.await.map_err(|_| AuditError::Busy)?;
+        // One record more than the page needs is collected, to find out whether another page follows.
         let max_records = query.skip.saturating_add(query.take).saturating_add(1).min(limits::AUDIT_RECORDS_MAX + 1);
         let mut state =
             ScanState { newest: NewestRecords { max_records, records: BTreeMap::new() }, back_to: query.to };
-        let is_complete = match timeout(AUDIT_READ_TIMEOUT, self.scan(query, &mut state)).await {
+        let is_complete = match timeout(limits::SCAN_TIMEOUT, self.scan(query, &mut state)).await {
             Ok(scanned) => scanned?,
             Err(_) => false,
         };
         let ScanState { newest: NewestRecords { mut records, .. }, back_to } = state;
         if !is_complete {
-            // Between records before `back_to` there may be others that were not read.
+            // The query stopped early. Records older than `back_to` are dropped, because files that were not read may
+            // hold more records of that period.
             records.retain(|(at, _, _), _| *at >= back_to);
         }
         let has_next = records.len() > query.skip.saturating_add(query.take);
@@ -255,8 +261,9 @@ impl AuditReader {
         Ok(AuditPage { records, has_next, looked_back_to: (!is_complete).then_some(back_to) })
     }
 
-    /// Reads segments, newest first; may be cancelled at any time. Returns whether the query is complete.
-    async fn scan(&self, query: &AuditSearch, state: &mut ScanState) -> Result<bool, ReadError> {
+    /// Searches the audit log files, newest first. Cancel safe: the progress is kept in `state`. Returns false if it
+    /// stopped at the limit on files or bytes.
+    async fn scan(&self, query: &AuditSearch, state: &mut ScanState) -> Result<bool, AuditError> {
         let mut files = 0;
         let mut bytes = 0;
         for day in self.files.days(query.from, query.to).await? {
@@ -281,13 +288,15 @@ impl AuditReader {
         Ok(true)
     }
 
-    /// The tail of the segment with this number in the query. For the oldest segments of a query no lines are cached, so the file is read if it may have a match.
+    /// Reads the part of a log file that a query searches first: normally its cached last lines. `number` is the file's
+    /// position in the query. No lines are cached beyond the first `TAILS_PER_QUERY` files, so those later files are
+    /// read whole if they may have a match.
     async fn read_ahead(
         &self,
         source: &SegmentSource,
         number: usize,
         query: &AuditSearch,
-    ) -> Result<Option<Arc<SegmentTail>>, ReadError> {
+    ) -> Result<Option<Arc<SegmentTail>>, AuditError> {
         match self.files.read_tail(source, kept_bytes(number)).await? {
             Some(tail) if number >= TAILS_PER_QUERY && query.newest_before(&tail).is_some() => {
                 self.files.read_whole(source, kept_bytes(number)).await
@@ -296,7 +305,8 @@ impl AuditReader {
         }
     }
 
-    /// Searches a tail, and the whole segment if an earlier line may be among the newest. Returns the number of searched bytes.
+    /// Searches the cached end of a file, and then the whole file if an earlier line may be among the newest matches.
+    /// Returns the number of searched bytes.
     async fn scan_segment(
         &self,
         source: &SegmentSource,
@@ -304,7 +314,7 @@ impl AuditReader {
         tail: Arc<SegmentTail>,
         query: &AuditSearch,
         found: &mut NewestRecords,
-    ) -> Result<usize, ReadError> {
+    ) -> Result<usize, AuditError> {
         let mut bytes = tail.lines.len();
         let earlier = query.newest_before(&tail);
         scan_lines(tail, number, query, found).await?;

@@ -10,7 +10,7 @@ use roadstead_api::{ChangeLine, FieldChange, ObjectLine, PrincipalLine, Record, 
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::Notice;
 use roadstead_proto::image::name::{Reference, RepositoryName};
-use roadstead_proto::time::Timestamp;
+use roadstead_proto::time::{Timestamp, millis};
 use serde::Serialize;
 
 /// A pull, as known when its request arrives.
@@ -18,7 +18,8 @@ use serde::Serialize;
 pub struct AuditedPull {
     pub request: HeaderValue,
     pub principal: Principal,
-    /// Whether the principal may pull from the registry. One of another group may if the registry allows anonymous pulls.
+    /// Whether the principal may pull from the registry. This can be true for a principal of another tenant, if the
+    /// registry allows anonymous pulls.
     pub has_access: bool,
     pub registry: RegistryId,
     pub repository: RepositoryName,
@@ -33,7 +34,8 @@ pub struct AuditedPull {
 }
 
 impl AuditedPull {
-    /// Whether the group of the registry may read the record. It must not learn the names of refused principals of other groups.
+    /// Whether the group (tenant) that owns the registry may read this audit record. It may not if the request came
+    /// from another group's principal and was refused, because the record would reveal that principal's name.
     pub fn is_visible_to(&self, group: GroupId) -> bool {
         match &self.principal {
             Principal::Anonymous => true,
@@ -53,16 +55,17 @@ pub struct PullOutcome {
     pub digest: Option<HeaderValue>,
     /// Whether the response is for the manifest of an image.
     pub is_image: bool,
-    /// The reason of a failure.
+    /// Why the pull failed. `None` if it succeeded.
     pub error: Option<String>,
-    /// Boxed, so that the records of other pulls stay small.
+    /// Set if a rule refused the pull. Boxed, so that the records of other pulls stay small.
     pub refusal: Option<Box<RuleRefusal>>,
     pub warning: Option<Notice>,
-    /// The bytes that the client was sent to the object store for.
+    /// The size of the blob, if the client was redirected to the object store for it.
     pub redirected_bytes: u64,
 }
 
-/// A pull that has ended, or a part of a long one. The writer task encodes it, so that the pull does not wait for that.
+/// The audit record of a finished pull, or an interim record of a long download. It is encoded later by the writer
+/// task, so that the pull does not wait for the encoding.
 #[derive(Debug, Clone)]
 pub struct PullRecord {
     pub pull: AuditedPull,
@@ -92,20 +95,23 @@ pub struct ChangeRecord {
     pub related: Vec<ObjectLine>,
     /// The names of the changed fields, or of those in a refused request.
     pub fields: Vec<String>,
-    /// Taken from the stored configuration, and never from a request, whose values may be secret.
+    /// The old and new values of the changed fields. They come from the stored configuration and never from the
+    /// request, whose values may be secret.
     pub changes: Vec<FieldChange>,
     pub rules: Option<RuleChanges>,
     /// `ok`, or the reason of the refusal.
     pub outcome: String,
 }
 
-/// Stands for values that differ between the events of one record.
+/// Placeholder in a merged record for a value that may differ between the merged events.
 pub const SEVERAL: &str = "*";
 
-/// The kind of the principal whose credentials were refused. Its name is its address.
+/// The principal kind in the record of a sign-in with wrong credentials. The principal's name is then the client's
+/// address.
 pub const UNKNOWN: &str = "unknown";
 
-/// Values of a line that are not part of the [`PullRecord`]; the writer takes them from the configuration.
+/// The fields of an audit log line that are not in the [`PullRecord`]. The writer task looks them up in the
+/// configuration.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ResolvedNames<'a> {
     /// The group that owns the registry; `None` if only admins may read the record.
@@ -136,9 +142,9 @@ impl JsonLine {
 }
 
 impl PullRecord {
-    /// Encodes the record as a line, with its line break. The result is what serde writes for a [`Record`], but serde
-    /// took a third of the processor time of a warm pull. Image names, digests, request ids and constants contain
-    /// nothing to escape.
+    /// Encodes the record as a line, with its line break. The result equals what serde writes for a [`Record`]. It is
+    /// built by hand, because serde took a third of the processor time of a cached pull. Image names, digests, request
+    /// ids and constants contain nothing to escape.
     pub fn line(&self, gateway: &str, names: ResolvedNames<'_>) -> Vec<u8> {
         let Self { pull, outcome, at, bytes, duration, is_partial } = self;
         let principal = pull.principal.name();
@@ -146,11 +152,13 @@ impl PullRecord {
         let line = line.text(r#"{"at":""#).text(&iso8601::format(*at));
         let line = line.text(r#"","gateway":"#).value(gateway);
         let line = line.text(r#","request_id":""#).text(text(&pull.request));
-        let line = line.text(r#"","principal":{"kind":""#).text(principal.kind);
+        let line = line.text(r#"","principal":{"kind":""#).text(principal.kind.label());
         let line = line.text(r#"","id":"#).value(principal.token.map(|id| id.0));
         let line = line.text(r#","name":"#).value(principal.name);
-        let line =
-            principal.subject().into_iter().fold(line, |line, subject| line.text(r#","subject":"#).value(subject));
+        let line = match principal.subject() {
+            Some(subject) => line.text(r#","subject":"#).value(subject),
+            None => line,
+        };
         let line = line.text(r#"},"group_id":"#).value(names.group.map(|group| group.0));
         let line = line.text(r#","kind":"pull","registry_id":"#).value(pull.registry.0);
         let line = line.text(r#","operation":""#).text(pull.operation);
@@ -165,8 +173,14 @@ impl PullRecord {
             Some(digest) => line.text(r#"","digest":""#).text(text(digest)).text("\""),
             None => line.text(r#"","digest":null"#),
         };
-        let line = pull.requested.iter().fold(line, |line, name| line.text(r#","requested":"#).value(name));
-        let line = outcome.warning.iter().fold(line, |line, notice| line.text(r#","warning":"#).value(notice.text()));
+        let line = match &pull.requested {
+            Some(name) => line.text(r#","requested":"#).value(name),
+            None => line,
+        };
+        let line = match &outcome.warning {
+            Some(notice) => line.text(r#","warning":"#).value(notice.text()),
+            None => line,
+        };
         let line = line.text(r#","upstream_id":"#).value(outcome.upstream.map(|id| id.0));
         let line = line.text(r#","upstream":"#).value(names.upstream);
         let line = line.text(r#","cache":""#).text(outcome.cache);
@@ -176,13 +190,30 @@ impl PullRecord {
             None => line,
         };
         let line = line.text(r#","bytes":"#).value(bytes);
-        let line = line.text(r#","duration_ms":"#).value(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX));
+        let line = line.text(r#","duration_ms":"#).value(millis(*duration));
         let line = if *is_partial { line.text(r#","is_partial":true"#) } else { line };
         line.text(r#","client":"#).value(pull.client).text("}\n").0
     }
 }
 
 impl ChangeRecord {
+    /// The record of something that the gateway did without a request. It has no group and no object.
+    pub fn by_system(at: Timestamp, action: &str, outcome: String) -> Self {
+        Self {
+            at,
+            request: HeaderValue::from_static("-"),
+            principal: PrincipalLine::system(),
+            group: None,
+            action: action.to_owned(),
+            object: ObjectLine::default(),
+            related: Vec::new(),
+            fields: Vec::new(),
+            changes: Vec::new(),
+            rules: None,
+            outcome,
+        }
+    }
+
     pub fn line(self, gateway: &str) -> Record {
         let Self { at, request, principal, group, action, object, related, fields, changes, rules, outcome } = self;
         Record {

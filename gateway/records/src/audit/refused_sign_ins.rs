@@ -4,11 +4,10 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use http::HeaderValue;
 use parking_lot::Mutex;
-use roadstead_api::{ObjectLine, PrincipalLine};
+use roadstead_api::PrincipalLine;
 use roadstead_base::headers::client_address::ClientNetwork;
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_proto::clock::Clock;
@@ -16,19 +15,18 @@ use roadstead_proto::limits;
 use roadstead_proto::time::{Monotonic, Timestamp};
 use tracing::warn;
 
-use crate::audit::log::AuditLog;
+use crate::audit::queue::AuditLog;
 use crate::audit::record::{ChangeRecord, UNKNOWN};
-
-const SUMMARY_EVERY: Duration = Duration::from_secs(60);
+use crate::audit::repeated_events::MERGE_FOR;
 
 #[derive(Debug, Default, Clone, Copy)]
 struct RefusalCount {
     recorded_at: Option<Monotonic>,
-    /// Since `recorded_at`.
+    /// The number of refused sign-ins since `recorded_at`.
     refused: u64,
 }
 
-/// Counts and records refused sign-ins; see the module documentation.
+/// Counts refused sign-ins by client, and records them in the audit log at most once a minute for each client.
 pub struct RefusedSignIns {
     by_client: Cache<ClientNetwork, Arc<Mutex<RefusalCount>>>,
     audit: Arc<AuditLog>,
@@ -48,7 +46,7 @@ impl RefusedSignIns {
             let mut count = count.lock();
             count.refused += 1;
             let refused = count.refused;
-            let is_due = count.recorded_at.is_none_or(|at| now.since(at) >= SUMMARY_EVERY);
+            let is_due = count.recorded_at.is_none_or(|at| now.since(at) >= MERGE_FOR);
             if is_due {
                 *count = RefusalCount { recorded_at: Some(now), refused: 0 };
             }
@@ -63,16 +61,12 @@ impl RefusedSignIns {
 
 fn record(client: IpAddr, times: u64, request: &HeaderValue, at: Timestamp) -> ChangeRecord {
     ChangeRecord {
-        at,
         request: request.clone(),
         principal: PrincipalLine { kind: UNKNOWN.to_owned(), name: client.to_string(), ..PrincipalLine::default() },
-        group: None,
-        action: "sign_in".to_owned(),
-        object: ObjectLine::default(),
-        related: Vec::new(),
-        fields: Vec::new(),
-        changes: Vec::new(),
-        rules: None,
-        outcome: format!("wrong credentials were refused, {times} since the last record"),
+        ..ChangeRecord::by_system(
+            at,
+            "sign_in",
+            format!("wrong credentials were refused, {times} since the last record"),
+        )
     }
 }

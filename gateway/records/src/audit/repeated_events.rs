@@ -1,7 +1,9 @@
-//! Decides which pulls and changes get a record of their own, and which are counted in a common one. A client that
-//! repeats a pull without end, or that invents names, can therefore neither fill the log nor push out what others did.
+//! Decides which pulls and configuration changes get their own audit record, and which are summed up in a merged
+//! record. A client that repeats a pull without end, or that invents names, can therefore neither fill the log nor push
+//! out what others did.
 //!
-//! A change of access always gets its own record. Its limit is [`super::log::AuditLog::has_room_for_change`].
+//! A change that affects access always gets its own record. [`super::queue::AuditLog::has_room_for_change`] limits the
+//! number of such changes.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher as _;
@@ -13,32 +15,36 @@ use roadstead_base::memory::hasher::SeededHasher;
 use roadstead_proto::day::Day;
 use roadstead_proto::time::Timestamp;
 
-use super::log::AuditEvent;
+use super::queue::AuditEvent;
 use super::record::SEVERAL;
 use super::spool::SpoolLine;
 
-/// How many equal events get their own record before the others are counted. Jobs that start together stay visible.
+/// How many equal events get their own record before further ones are only counted. This keeps CI jobs that start
+/// together visible one by one.
 const EQUAL_RECORDS: u32 = 10;
-/// How long events are counted before their record is written. A killed process loses the counts of this time.
-pub(super) const MERGE_FOR: Duration = Duration::from_secs(60);
-/// Most different events that are remembered: with all of them repeated, some 12 MiB.
+/// How long repeated events are counted before one merged audit record is written for them. If the process is killed,
+/// the counts of up to this period are lost.
+pub(super) const MERGE_FOR: Duration = Duration::from_mins(1);
+/// Most distinct events that are remembered for merging. If all of them are repeated, they take some 12 MiB.
 const MERGE_MAX: usize = 16_384;
-/// Most clients whose records are counted by day. Further clients are limited only by the space that is free.
+/// Maximum number of clients whose daily bytes of audit records are tracked. Further clients are limited only by what
+/// is left of the gateway's daily total.
 const CLIENTS_MAX: usize = 100_000;
 
-/// How exactly a record names what happened.
+/// How much detail a record keeps. Clients that write many records get less detail, so that more of their events are
+/// merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Detail {
     Full,
-    /// The repository of pulls, or the action of changes.
+    /// The record keeps only the repository of a pull, or the action of a configuration change.
     Subject,
     Client,
 }
 
-/// Events that are counted until their common record is written.
+/// Repeated events that are counted in memory and later written as one merged audit record.
 #[derive(Debug)]
 struct MergedEvents {
-    /// Encoded only when the record is written.
+    /// The latest of the events. It is encoded only when the merged record is written.
     last: AuditEvent,
     count: u64,
     bytes: u64,
@@ -47,10 +53,11 @@ struct MergedEvents {
     detail: Detail,
 }
 
-/// Events with the same key.
+/// Tracks events that are equal for the purpose of merging: how many got their own audit record, and the count of the
+/// rest.
 #[derive(Debug, Default)]
 struct EqualEvents {
-    /// How many got a record of their own.
+    /// How many of the events got a record of their own.
     recorded: u32,
     merged: Option<Box<MergedEvents>>,
 }
@@ -62,20 +69,23 @@ struct DailyBytes {
     total: u64,
 }
 
-/// Merges equal events, and those of clients that take more than their share of the log.
+/// Sums up repeated audit events in merged records. Clients that exceed their share of the log get less detailed
+/// records, so that more of their events are merged.
 #[derive(Debug, Default)]
 pub(super) struct EventMerger {
     events: HashMap<u64, EqualEvents, SeededHasher>,
-    /// When the first of them was added.
+    /// When the first event in `events` was added.
     began: Timestamp,
     day: Day,
-    /// Separate for pulls and for changes, each without and with a sign-in, so that a flood of one kind does not cause the events
-    /// of another kind to be merged.
+    /// Today's bytes of records, indexed by whether the event is a change and by whether its client is signed in. So a
+    /// flood of one kind does not cause the events of another kind to be merged.
     bytes: [[DailyBytes; 2]; 2],
 }
 
 impl DailyBytes {
-    /// A client has full records while they take less than half of what is free, so that others always have space.
+    /// How detailed a client's next audit record is. `most` is the daily limit in bytes for all clients together. A
+    /// client gets full records while its own bytes are less than half of what is left of that limit, so that other
+    /// clients always have space.
     fn detail(&self, client: u64, most: u64) -> Detail {
         let used = self.by_client.get(&client).copied().unwrap_or_default();
         let free = most.saturating_sub(self.total);
@@ -97,7 +107,8 @@ impl DailyBytes {
 }
 
 impl EventMerger {
-    /// Returns the record of an event, or counts the event. `daily_max` are the bytes that the records of a day may take.
+    /// Returns the encoded record of an event, or `None` if the event is only counted for a merged record. `daily_max`
+    /// is the most bytes that the records of a day may take.
     pub(super) fn add(
         &mut self,
         event: AuditEvent,
@@ -135,14 +146,14 @@ impl EventMerger {
         Some(SpoolLine { at, bytes })
     }
 
-    /// Whether the records of counted events are to be written.
+    /// Whether it is time to write the merged records for the repeated events counted so far.
     pub(super) fn is_due(&self, now: Timestamp) -> bool {
-        // After a change of the clock, they do not wait for the time at which they began.
+        // `distance` is an absolute difference, so that the merged records are still written if the clock was set back.
         let is_old = now.distance(self.began) >= MERGE_FOR;
         !self.events.is_empty() && (is_old || self.events.len() >= MERGE_MAX)
     }
 
-    /// The records of all counted events. Forgets which events were equal.
+    /// Returns the merged records of all counted events, and starts counting afresh.
     pub(super) fn take(&mut self, encode: impl Fn(&AuditEvent) -> Vec<u8>) -> Vec<SpoolLine> {
         let merged = std::mem::take(&mut self.events).into_values().filter_map(|equal| equal.merged);
         let mut lines = Vec::new();
@@ -171,7 +182,8 @@ impl MergedEvents {
         self.last = event;
     }
 
-    /// The record of the last event, with the number of all, and without what differs between them.
+    /// The merged record: that of the last event, with the number of events, and without the fields that may differ
+    /// between them.
     fn line(&self, encode: impl Fn(&AuditEvent) -> Vec<u8>) -> Vec<u8> {
         let line = encode(&self.last);
         let Ok(mut record) = serde_json::from_slice::<Record>(&line) else { return line };
@@ -184,7 +196,9 @@ impl MergedEvents {
                 pull.is_partial = false;
                 if self.detail != Detail::Full {
                     pull.reference = several();
-                    (pull.digest, pull.requested, pull.warning) = (None, None, None);
+                    pull.digest = None;
+                    pull.requested = None;
+                    pull.warning = None;
                 }
                 if self.detail == Detail::Client {
                     pull.image = several();
@@ -208,7 +222,8 @@ impl MergedEvents {
     }
 }
 
-/// A client is a principal at an address: tokens are often shared, and so are the addresses of proxies.
+/// Identifies the client of an event by its principal and its network. Neither suffices alone: tokens are often shared,
+/// and so are the addresses of proxies.
 fn client_hash(event: &AuditEvent) -> u64 {
     let seeded = SeededHasher::default();
     match event {
@@ -218,7 +233,8 @@ fn client_hash(event: &AuditEvent) -> u64 {
             seeded.hash_one((principal.kind, principal.token, principal.account, network))
         }
         AuditEvent::Change(record) | AuditEvent::AccessChange(record) => seeded.hash_one((
-            // The system writes records about all groups, and one of them must not use up its share.
+            // The group (tenant) is part of the hash, because the system principal writes records for all groups.
+            // Otherwise one group could use up that principal's whole share of the log.
             record.group,
             &record.principal.kind,
             record.principal.id,
@@ -231,7 +247,8 @@ fn client_hash(event: &AuditEvent) -> u64 {
 fn event_hash(event: &AuditEvent, client: u64, detail: Detail) -> u64 {
     let seeded = SeededHasher::default();
     let is_full = detail == Detail::Full;
-    // At the lowest detail, a client without a token is left out of the hash, so that new addresses add no records.
+    // At the lowest level of detail, the events of all anonymous clients are merged together. Otherwise a client could
+    // add records by changing its address.
     let client = (detail != Detail::Client || event.is_signed_in()).then_some(client);
     match event {
         AuditEvent::Pull(record) => {
@@ -240,7 +257,8 @@ fn event_hash(event: &AuditEvent, client: u64, detail: Detail) -> u64 {
             let repository = (detail != Detail::Client).then_some(&pull.repository);
             let request = (pull.principal.name().name, pull.client, &pull.reference, pull.operation, &pull.method);
             let response = (outcome.status, outcome.cache, outcome.upstream, &outcome.digest, &outcome.error);
-            // The parts of a long download stay separate.
+            // The request id is included for the interim records of a long download, so that those of different
+            // requests are not merged.
             let part = record.is_partial.then_some(&pull.request);
             let by_rules = (&pull.requested, &outcome.warning);
             let all = is_full.then_some((request, response, part, by_rules));

@@ -1,12 +1,10 @@
-//! Deletes the oldest days of the log: those past the retention time, and more if the log is too large.
+//! Deletes the oldest days of the audit log: those past the retention time, and further ones if the log is too large.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use http::HeaderValue;
-use roadstead_api::{ObjectLine, PrincipalLine};
-use roadstead_base::metrics::AuditMetrics;
+use roadstead_api::ObjectLine;
 use roadstead_base::reference_clock::ReferenceClock;
 use roadstead_proto::day::Day;
 use roadstead_proto::limits;
@@ -14,7 +12,7 @@ use roadstead_storage::error::StorageError;
 use roadstead_storage::object::{Segment, Segments};
 use tracing::warn;
 
-use super::log::AuditLog;
+use super::queue::AuditLog;
 use super::record::ChangeRecord;
 use super::space_limit::{AuditSpace, stored_size};
 use super::spool::first_record_at;
@@ -25,16 +23,16 @@ pub(super) const AUDIT_KEPT_DAYS: u32 = limits::STATISTICS_KEPT_DAYS;
 /// Concurrent deletions. A bucket takes some 50 ms for each.
 const DELETIONS: usize = 16;
 
-/// Keeps the log of a region within its limit. Only one gateway of the region should use it at a time.
+/// Keeps the audit log of a region within its limits of age and size. Only one gateway of the region should use it at a
+/// time.
 pub struct AuditRetention {
     pub segments: Segments,
     pub space: Arc<AuditSpace>,
     pub log: Arc<AuditLog>,
     pub clock: Arc<ReferenceClock>,
-    pub metrics: AuditMetrics,
 }
 
-/// The sizes of the days, so that only the last two are listed again.
+/// Caches the stored size of each day of the audit log, so that only today and yesterday have to be listed again.
 #[derive(Debug, Default)]
 pub struct StoredDays(BTreeMap<Day, u64>);
 
@@ -43,17 +41,19 @@ fn size(segments: &[Segment]) -> u64 {
 }
 
 impl AuditRetention {
-    /// Deletes the oldest files until the log is within its limit. A day is deleted as a whole, except today.
+    /// Deletes the oldest files until the audit log is within its limits. Past days are deleted as a whole, and today's
+    /// files one by one.
     ///
     /// # Errors
-    /// If the object store is unavailable. The next call continues.
+    /// If the object store is unavailable. The next call resumes the deletion.
     pub async fn apply(&self, days: &mut StoredDays) -> Result<(), StorageError> {
         let today = Day::of(self.clock.now());
         let limit = self.space.limit();
         self.measure(today, days).await?;
         let mut stored: u64 = days.0.values().sum();
         let oldest = Day::of(self.clock.confirmed().unwrap_or_default()).before(AUDIT_KEPT_DAYS);
-        // Days of a clock that was ahead would outlast all others. If space is short, they go first.
+        // Records dated in the future, by a clock that was ahead, would outlast all others. So if space is short, they
+        // are deleted right after the expired days.
         let is_future = |day: Day| self.clock.confirmed().is_some() && day > today.after(1);
         let mut in_order: Vec<_> = days.0.iter_mut().collect();
         in_order.sort_by_cached_key(|(day, _)| (**day >= oldest, !is_future(**day)));
@@ -62,7 +62,7 @@ impl AuditRetention {
             if !is_expired && stored <= limit {
                 break;
             }
-            // The folder of a deleted day may stay.
+            // A day without bytes needs no deletion. Its empty folder may still be listed after its files were deleted.
             if *bytes == 0 {
                 continue;
             }
@@ -86,7 +86,6 @@ impl AuditRetention {
             }
         }
         self.space.set_stored(stored);
-        self.metrics.space(stored, limit);
         Ok(())
     }
 
@@ -94,7 +93,7 @@ impl AuditRetention {
         let stored = self.segments.days().await?;
         days.0.retain(|day, _| stored.contains(day));
         for day in stored {
-            // Files of yesterday may still arrive.
+            // Yesterday is measured again too, because gateways may still upload its last files.
             if day >= today.before(1) || !days.0.contains_key(&day) {
                 days.0.insert(day, size(&self.segments.of_day(day).await?));
             }
@@ -111,17 +110,12 @@ impl AuditRetention {
     async fn record_deletion(&self, day: Day, limit: u64) {
         warn!(%day, limit, "the audit log has reached its part of the storage space: its oldest records were deleted");
         let record = ChangeRecord {
-            at: self.clock.now(),
-            request: HeaderValue::from_static("-"),
-            principal: PrincipalLine::system(),
-            group: None,
-            action: "audit_log.delete_day".to_owned(),
             object: ObjectLine { kind: "audit_log".to_owned(), id: None, name: Some(day.to_string()) },
-            related: Vec::new(),
-            fields: Vec::new(),
-            changes: Vec::new(),
-            rules: None,
-            outcome: format!("ok: the log takes more than {limit} bytes"),
+            ..ChangeRecord::by_system(
+                self.clock.now(),
+                "audit_log.delete_day",
+                format!("ok: the log takes more than {limit} bytes"),
+            )
         };
         self.log.change(record).await;
     }

@@ -13,9 +13,9 @@ use roadstead_proto::limits;
 use roadstead_storage::object::SegmentName;
 
 const PURPOSE: &str = "roadstead audit log v1";
-/// Stands before the HMAC in the comment.
+/// The prefix of the HMAC in the comment of the gzip header.
 const SCHEME: &str = "hmac-sha256=";
-/// Most bytes of a decompressed file: the last line may exceed the limit of the writer.
+/// Most bytes of a decompressed file. This is twice the writer's limit, because the last line may exceed that limit.
 pub(super) const SEGMENT_READ_MAX: u64 = 2 * limits::AUDIT_SEGMENT_BYTES;
 
 /// Encodes and verifies files of the audit log. Cheap to clone.
@@ -33,7 +33,7 @@ pub(super) struct DecodedSegment {
     pub(super) is_verified: bool,
 }
 
-/// Each file has a key of its own, so that the content of one is not valid under the name of another.
+/// Derives a separate HMAC key for each file name, so that a file fails verification if it is renamed.
 fn file_key(key: &hmac::Key, name: &SegmentName) -> hmac::Key {
     hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(key, name.to_string().as_bytes()).as_ref())
 }
@@ -45,7 +45,7 @@ impl SegmentFormat {
 
     pub(super) fn encode(&self, name: &SegmentName, lines: &[u8]) -> std::io::Result<Vec<u8>> {
         let comment = format!("{SCHEME}{}", encode_hex(hmac::sign(&file_key(&self.keys[0], name), lines).as_ref()));
-        // A higher level costs three times as much for a tenth less.
+        // The fast level is used, because a higher one takes three times as long for a file that is a tenth smaller.
         let mut file = GzBuilder::new().comment(comment).write(Vec::new(), Compression::fast());
         file.write_all(lines)?;
         file.finish()
@@ -58,7 +58,8 @@ impl SegmentFormat {
         let is_whole = decoder.by_ref().take(SEGMENT_READ_MAX).read_to_end(&mut lines).is_ok();
         let comment = decoder.header().and_then(|header| header.comment()).unwrap_or_default();
         let tag = std::str::from_utf8(comment).ok().and_then(|text| decode_hex(text.strip_prefix(SCHEME)?));
-        // `zcat` would also print what follows.
+        // Bytes after the end of the gzip stream fail the verification: the HMAC does not cover them, but `zcat` would
+        // print them.
         let is_verified = is_whole
             && decoder.get_ref().is_empty()
             && tag.is_some_and(|tag| {

@@ -8,27 +8,30 @@ use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::day::Day;
 use roadstead_proto::limits::AUDIT_SEGMENT_BYTES;
 
-/// The limit in a bucket without a budget: half a billion records.
+/// The size limit of the audit log if the object store has no known size limit: about half a billion records.
 pub const AUDIT_MAX_BYTES: u64 = 50_000_000_000;
-/// The records of one day may take this part of the limit before compression, which shrinks them to a seventh. So whatever clients
-/// do, the log reaches back for weeks.
+/// The uncompressed records of one day may take at most the audit log's size limit divided by this. Compression shrinks
+/// them to about a seventh, so the log reaches back for weeks, whatever clients do.
 const DAYS_MIN: u64 = 4;
-/// What a group's changes of access may take in a day, however large the log is: some 50,000 changes. This also limits how many
-/// registries and upstreams it can create and delete, whose statistics outlive them.
+/// Daily limit in bytes for one group's (tenant's) audit records of changes that affect access: about 50,000 changes.
+/// It applies however large the log may be. It also limits how many registries and upstreams a group can create and
+/// delete, which matters because their statistics are kept after deletion.
 const ACCESS_CHANGES_MAX_BYTES: u64 = 32 * 1024 * 1024;
 
-/// What a file takes on a disk, which gives space in blocks.
+/// The space that a file of this size takes on a disk, rounded up to whole blocks.
 pub(super) fn stored_size(bytes: u64) -> u64 {
     bytes.next_multiple_of(4096)
 }
 
-/// Shared by the space manager, which sets the limit, and the tasks of the log.
+/// The size limit of the audit log and its current size in the object store. The task that manages the store's space
+/// sets the limit, and the tasks of the audit log read it.
 #[derive(Debug)]
 pub struct AuditSpace {
     limit: AtomicU64,
     gateways: AtomicU64,
     stored: AtomicU64,
-    /// The bytes of each group's changes of access on one day.
+    /// The current day, and how many bytes of audit records each group (tenant) has caused on it through changes that
+    /// affect access.
     access_changes: Mutex<(Day, HashMap<GroupId, u64>)>,
 }
 
@@ -44,7 +47,7 @@ impl Default for AuditSpace {
 }
 
 impl AuditSpace {
-    /// Sets what the files of all gateways of the region may take together.
+    /// Sets how many bytes the audit files of the region may take in total, and how many gateways share that limit.
     pub fn set_limit(&self, limit: u64, gateways: usize) {
         self.limit.store(limit, Ordering::Relaxed);
         self.gateways.store(gateways.max(1) as u64, Ordering::Relaxed);
@@ -54,7 +57,7 @@ impl AuditSpace {
         self.limit.load(Ordering::Relaxed)
     }
 
-    /// The size of the stored files. Until it is known, and if it is more, it counts as the limit.
+    /// The size of the stored audit files, at most the limit. Until the size has been measured, this is the limit.
     pub fn stored(&self) -> u64 {
         self.stored.load(Ordering::Relaxed).min(self.limit())
     }
@@ -67,14 +70,15 @@ impl AuditSpace {
         self.stored.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// What the records of this gateway may take in a day, before compression. At least one file, so that a log with a tiny limit
-    /// still names what happened last.
+    /// Most bytes that the records of this gateway may take in a day, before compression. The result is at least a
+    /// quarter of the maximum size of a log file, so that a log with a tiny limit still has detailed records.
     pub(super) fn daily_max(&self) -> u64 {
         (self.limit() / DAYS_MIN / self.gateways.load(Ordering::Relaxed)).max(AUDIT_SEGMENT_BYTES / 4)
     }
 
-    /// Adds to what a group's changes of access have taken today. Returns that sum, and how much they may take: as much as all
-    /// groups leave free.
+    /// Counts `bytes` of audit records for a group's (tenant's) changes that affect access. Returns the group's total
+    /// for today and its allowance. The allowance is what all groups together have left of the daily limit, at most
+    /// `ACCESS_CHANGES_MAX_BYTES`.
     pub(super) fn add_access_change(&self, today: Day, group: GroupId, bytes: u64) -> (u64, u64) {
         let (day, by_group) = &mut *self.access_changes.lock();
         if std::mem::replace(day, today) != today {

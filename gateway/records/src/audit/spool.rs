@@ -1,7 +1,9 @@
-//! Audit records on the local disk that are not in the object store yet: one active file and the closed ones. Blocks.
+//! The local files of audit records that are not in the object store yet. One *active* file is being written, and the
+//! closed ones wait for upload. All I/O in this module is blocking.
 //!
-//! A file has the name of the segment that it becomes, after its day, and is compressed when it is uploaded. The active file of a killed process counts as
-//! closed for the next process. Its last line may be torn; readers skip such a line.
+//! A file is named after its day and its future name in the object store, and is compressed when it is uploaded. The
+//! active file of a killed process counts as closed for the next process. Its last line may be incomplete; readers skip
+//! such a line.
 
 use std::collections::HashSet;
 use std::fs::{self, File};
@@ -16,7 +18,7 @@ use roadstead_proto::time::Timestamp;
 use roadstead_storage::free_space::FreeSpaceFloor;
 use roadstead_storage::object::SegmentName;
 
-/// The name of the active file, which must not be uploaded or removed.
+/// The name of the local audit log file that is currently being written. That file must not be uploaded or removed.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ActiveSegment(Arc<Mutex<Option<SegmentName>>>);
 
@@ -30,7 +32,7 @@ impl ActiveSegment {
     }
 }
 
-/// Appends lines to the active file of the spool.
+/// Appends audit records to a local file, and starts a new file when the current one is too large or too old.
 #[derive(Debug)]
 pub(super) struct AuditSpool {
     dir: PathBuf,
@@ -39,7 +41,7 @@ pub(super) struct AuditSpool {
     floor: FreeSpaceFloor,
     active: ActiveSegment,
     open: Option<ActiveSpoolFile>,
-    /// Whether a file was closed that the uploader was not notified of.
+    /// Whether a file was closed since the upload task was last notified.
     has_closed: bool,
 }
 
@@ -60,8 +62,8 @@ pub(super) struct SpoolLine {
 }
 
 impl AuditSpool {
-    /// Opens the spool in a directory, which is created. File numbers begin at `sequence`, which should be random so
-    /// that the numbers of two processes differ.
+    /// Prepares `dir` for the local audit log files, and creates it if necessary. File numbers begin at `sequence`,
+    /// which should be random so that the numbers of two processes differ.
     pub(super) fn open(dir: PathBuf, gateway: &str, sequence: u64, floor: FreeSpaceFloor) -> io::Result<Self> {
         fs::create_dir_all(&dir)?;
         let gateway = sanitize(gateway);
@@ -72,14 +74,15 @@ impl AuditSpool {
         self.active.clone()
     }
 
-    /// Appends lines. Returns how many were written, and the error that stopped it.
+    /// Appends lines to the local audit log. Returns how many were written, and the error if not all of them were.
     pub(super) fn append(&mut self, lines: &[SpoolLine]) -> (usize, Option<io::Error>) {
         let mut written = 0;
         while written < lines.len() {
             match self.append_some(&lines[written..]) {
                 Ok(count) => written += count,
                 Err(error) => {
-                    // The last line may be torn, so the following lines go into another file.
+                    // The failed write may have left an incomplete line, so the file is closed and later lines go into
+                    // a new one.
                     self.close();
                     return (written, Some(error));
                 }
@@ -116,7 +119,8 @@ impl AuditSpool {
         Ok(count)
     }
 
-    /// Whether the active file is old enough to be closed, or the clock was set back.
+    /// Whether the file that is being written should be closed: it has reached its maximum age, or the clock was set
+    /// back by that much.
     pub(super) fn is_due(&self, now: Timestamp) -> bool {
         self.open.as_ref().is_some_and(|open| now.distance(open.first) >= limits::AUDIT_SEGMENT_AGE)
     }
@@ -143,11 +147,11 @@ impl AuditSpool {
         }
     }
 
-    /// Closes the active file.
+    /// Syncs and closes the file that is being written, so that it can be uploaded.
     pub(super) fn close(&mut self) {
         if let Some(open) = self.open.take() {
-            // The file can be uploaded and read without the sync. A power failure before it loses no more than the last
-            // second.
+            // A failed sync is ignored: the file can still be uploaded and read, and a power failure loses no more than
+            // the last second.
             let _ = open.file.sync_data();
             self.active.set(None);
             self.has_closed = true;
@@ -175,10 +179,12 @@ fn create(
     let name = SegmentName::new(day, format!("{gateway}-{:015}-{number:016x}.jsonl{COMPRESSED}", first.0));
     let name = name.ok_or_else(|| io::Error::other("the name of a segment is invalid"))?;
     let path = path_of(dir, &name);
-    // Set before the file is created, so that no reader takes it for a closed file.
+    // The name is marked as being written before the file is created, so that the upload task never mistakes it for a
+    // finished file.
     active.set(Some(name));
     let file = File::create_new(path).inspect_err(|_| active.set(None))?;
-    // The files of a process are numbered without gaps, so that a deleted one is missed.
+    // The number is used up only after the file was created. The files of a process thus have no gaps in their numbers,
+    // and a deleted file can be noticed.
     *sequence = number;
     File::open(dir)?.sync_all()?;
     Ok(ActiveSpoolFile { file, day, first, bytes: 0, is_synced: true })
@@ -191,12 +197,12 @@ fn sanitize(gateway: &str) -> String {
     if text.is_empty() || text.starts_with('.') { format!("gateway{text}") } else { text }
 }
 
-/// The time of the first record of a segment, parsed from its name.
+/// The time of the first record in an audit log file, parsed from the file's name.
 pub(super) fn first_record_at(name: &SegmentName) -> Option<Timestamp> {
     name.file().rsplit('-').nth(1)?.parse().ok().map(Timestamp)
 }
 
-/// Ends the name of a segment. The file of the spool has the same name without it.
+/// The suffix of an audit log file's name in the object store. The local file is uncompressed and has no such suffix.
 const COMPRESSED: &str = ".gz";
 
 fn path_of(dir: &Path, name: &SegmentName) -> PathBuf {
@@ -210,7 +216,8 @@ pub(super) struct SpoolFile {
     pub(super) size: u64,
 }
 
-/// Lists the files of the spool, oldest first. Files with other names are ignored.
+/// Lists the local audit log files in `dir`, oldest first. Files whose names do not have the expected format are
+/// ignored.
 pub(super) fn files(dir: &Path) -> io::Result<Vec<SpoolFile>> {
     let mut spool_files = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -221,7 +228,7 @@ pub(super) fn files(dir: &Path) -> io::Result<Vec<SpoolFile>> {
             SegmentName::new(day.parse().ok()?, format!("{file}{COMPRESSED}"))
                 .filter(|name| first_record_at(name).is_some())
         });
-        // A file without metadata was just uploaded and removed.
+        // If the metadata of a file cannot be read, the file was just uploaded and removed, so it is skipped.
         if let (Some(name), Ok(meta)) = (parsed, entry.metadata()) {
             spool_files.push(SpoolFile { name, path: entry.path(), size: meta.len() });
         }
@@ -231,7 +238,8 @@ pub(super) fn files(dir: &Path) -> io::Result<Vec<SpoolFile>> {
 }
 
 pub(super) fn closed_files(dir: &Path, active: &ActiveSegment) -> io::Result<Vec<SpoolFile>> {
-    // The name is read before the files are listed: a file that is closed in between is found by the next call.
+    // The name of the file that is being written is read both before and after the listing, and both names are
+    // excluded. A file that is closed in between is returned by the next call.
     let name = active.name();
     let mut spool_files = files(dir)?;
     spool_files.retain(|file| Some(&file.name) != name.as_ref() && Some(&file.name) != active.name().as_ref());

@@ -1,6 +1,6 @@
-//! The last lines of a file of the audit log, and how new the records before them are.
+//! The cached end of an audit log file: its last lines, and the time of the newest record before them.
 //!
-//! Lines are only roughly in the order of their times, so the last lines alone do not show that the others are older.
+//! That time is needed because lines are only roughly ordered by time. An earlier line may be newer than the last ones.
 
 use roadstead_api::{Record, iso8601};
 use roadstead_proto::time::Timestamp;
@@ -9,13 +9,13 @@ use super::segment::DecodedSegment;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct SegmentTail {
-    /// All lines of the file if `offset` is 0. The last one may be incomplete.
+    /// The content of the file from `offset` on. The last line may be incomplete.
     pub(super) lines: Vec<u8>,
     pub(super) offset: usize,
     pub(super) is_verified: bool,
     /// The time of the newest record before `offset`.
     pub(super) earlier_record: Option<Timestamp>,
-    /// The same for records of changes.
+    /// The time of the newest record of a change (not of a pull) before `offset`.
     pub(super) earlier_change: Option<Timestamp>,
 }
 
@@ -40,7 +40,7 @@ impl SegmentTail {
         })
     }
 
-    /// Keeps the last `bytes`, from the beginning of a line.
+    /// Returns a copy with only about the last `bytes` bytes. The cut is moved back to the beginning of a line.
     pub(super) fn shortened(&self, bytes: usize) -> Self {
         let excess = &self.lines[..self.lines.len().saturating_sub(bytes)];
         let (earlier, kept) = self.lines.split_at(excess.iter().rposition(is_line_break).map_or(0, |at| at + 1));
@@ -60,7 +60,8 @@ fn is_line_break(byte: &u8) -> bool {
     *byte == b'\n'
 }
 
-/// The time of a record. Gateways write it first, so the rest of the line is usually not parsed.
+/// The time of the record in a line. Gateways write the time as the first field, so the rest of the line is usually not
+/// parsed.
 pub(super) fn time_of(line: &[u8]) -> Option<Timestamp> {
     let Some(rest) = line.strip_prefix(br#"{"at":""#) else {
         return serde_json::from_slice::<Record>(line).ok()?.time();
@@ -68,7 +69,8 @@ pub(super) fn time_of(line: &[u8]) -> Option<Timestamp> {
     iso8601::parse(std::str::from_utf8(rest.split(|byte| *byte == b'"').next()?).ok()?)
 }
 
-/// Whether the line is certainly that of a pull. Within a value, the quotes would be escaped.
+/// Whether the line is certainly the record of a pull. The searched text cannot occur within a string value, because
+/// its quotes would be escaped there.
 pub(super) fn is_pull(line: &[u8]) -> bool {
     std::str::from_utf8(line).is_ok_and(|line| line.contains(r#""kind":"pull""#))
 }

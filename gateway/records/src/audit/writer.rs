@@ -1,13 +1,12 @@
-//! Writes audit records into the spool, in one background task.
+//! The background task that writes audit records to local files, from where they are later uploaded.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_base::metadata::configuration_watch::Snapshots;
-use roadstead_base::metadata::snapshot::Snapshot;
-use roadstead_base::metrics::AuditMetrics;
 use roadstead_base::telemetry::log_limit::LogLimit;
+use roadstead_metadata::configuration_watch::Snapshots;
+use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::offload::offload;
 use roadstead_storage::free_space::FreeSpaceFloor;
@@ -17,7 +16,7 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::log::{AuditEvent, AuditLog};
+use super::queue::{AuditEvent, AuditLog};
 use super::read::AuditReader;
 use super::record::{PullRecord, ResolvedNames};
 use super::repeated_events::EventMerger;
@@ -25,9 +24,10 @@ use super::segment::SegmentFormat;
 use super::space_limit::AuditSpace;
 use super::spool::{AuditSpool, SpoolLine};
 use super::upload::Uploader;
+use crate::metrics::RecordMetrics;
 
-/// How long records gather in the queue after a write, so that a busy gateway writes them in batches. The queue has
-/// room for 800,000 pulls a second. A killed process loses the records of this time.
+/// How long the writer pauses after a write, so that a busy gateway writes audit records in batches. With this pause,
+/// the queue is large enough for 800,000 pulls a second. If the process is killed, the records of this period are lost.
 const AUDIT_GATHER: Duration = Duration::from_millis(20);
 /// How often records are synced to the disk. A power failure loses the records of this time.
 const AUDIT_SYNC_EVERY: Duration = Duration::from_secs(1);
@@ -37,23 +37,25 @@ const BATCH: usize = 1024;
 
 #[derive(Debug, Clone)]
 pub struct AuditStorage {
-    /// The directory of the spool. No other gateway may use it.
+    /// The directory for audit log files that are not uploaded yet. No other gateway may use it.
     pub dir: PathBuf,
     /// The name of this gateway in records and file names.
     pub gateway: String,
     pub segments: Segments,
     pub format: SegmentFormat,
     pub space: Arc<AuditSpace>,
-    /// The first number of the spool's files. Random, so that no two processes use the same numbers.
+    /// The number at which the numbering of the audit log files starts. Random, so that no two processes use the same
+    /// numbers.
     pub sequence: u64,
-    /// Records are dropped below this floor, so that the metadata keeps its room on the disk.
+    /// The free space to leave on the disk. Audit records are dropped if they would use it up, so that the metadata can
+    /// still be written to the same disk.
     pub floor: FreeSpaceFloor,
 }
 
-/// Sees every recorded request for a manifest or blob, also those that the log merges into one record. It runs in the task of the
-/// writer, so a pull takes no lock for it.
+/// Sees every recorded request for a manifest or blob, also those that the log merges into one record. It runs in the
+/// task of the writer, so a pull takes no lock for it.
 pub trait RequestObserver: Send + Sync {
-    /// `records` are in the order in which the requests ended.
+    /// Called with each batch of requests. `records` are in the order in which the requests ended.
     fn observe(&mut self, records: &[&PullRecord], snapshot: &Snapshot);
 }
 
@@ -64,12 +66,13 @@ pub struct AuditTasks {
     pub(super) uploader: Uploader,
 }
 
-/// A full disk refuses every record. A metric counts those that are lost.
+/// Limits the warnings about records that cannot be written, because a full disk refuses every record. A metric counts
+/// the lost records.
 static UNWRITTEN: LogLimit = LogLimit::new();
 
-/// Encodes records and appends them to the spool.
+/// Encodes audit records and appends them to the local log files.
 pub(super) struct AuditWriter {
-    /// `None` only while a blocking task writes to it.
+    /// The local log files. `None` only while a blocking task has taken them to write.
     spool: Option<AuditSpool>,
     merger: EventMerger,
     space: Arc<AuditSpace>,
@@ -77,20 +80,20 @@ pub(super) struct AuditWriter {
     observer: Box<dyn RequestObserver>,
     snapshots: Arc<Snapshots>,
     clock: Arc<dyn Clock>,
-    metrics: AuditMetrics,
+    metrics: RecordMetrics,
     segment_closed: Arc<Notify>,
 }
 
 /// Opens the audit log of a gateway. Returns the log, its background tasks and its reader.
 ///
 /// # Errors
-/// If the directory of the spool cannot be created.
+/// If the directory for the local log files cannot be created.
 pub fn open(
     storage: AuditStorage,
     observer: Box<dyn RequestObserver>,
     snapshots: Arc<Snapshots>,
     clock: Arc<dyn Clock>,
-    metrics: AuditMetrics,
+    metrics: RecordMetrics,
 ) -> std::io::Result<(Arc<AuditLog>, AuditTasks, AuditReader)> {
     let AuditStorage { dir, gateway, segments, format, space, sequence, floor } = storage;
     let spool = AuditSpool::open(dir.clone(), &gateway, sequence, floor)?;
@@ -113,7 +116,8 @@ pub fn open(
 }
 
 impl AuditTasks {
-    /// Writes and uploads until `stop`, then processes what is left. Cancels `written` when the observer has seen the last record.
+    /// Writes and uploads audit records until `stop` is cancelled, and then processes what is left. Cancels `written`
+    /// once the last record has been written and passed to the `RequestObserver`.
     pub async fn run(self, stop: CancellationToken, written: CancellationToken) {
         let Self { writer, events, uploader } = self;
         let writes = async {
@@ -140,7 +144,8 @@ impl AuditWriter {
                         break;
                     }
                     self.write(std::mem::take(&mut batch)).await;
-                    // Without this pause, a busy gateway would wake a thread for every single record.
+                    // Pause unless the batch was full, so that records accumulate. Otherwise a busy gateway would wake
+                    // a thread for every single record.
                     if count < BATCH {
                         tokio::select! {
                             () = stop.cancelled() => break,
@@ -165,18 +170,16 @@ impl AuditWriter {
         let snapshot = self.snapshots.current();
         self.observer.observe(&pulls.collect::<Vec<_>>(), &snapshot);
         let daily_max = self.space.daily_max();
-        let count = events.len();
         let encode = |event: &AuditEvent| encode(event, &self.gateway, &snapshot);
         let mut lines: Vec<SpoolLine> =
             events.into_iter().filter_map(|event| self.merger.add(event, daily_max, encode)).collect();
-        self.metrics.merged((count - lines.len()) as u64);
         if self.merger.is_due(self.clock.now()) {
             lines.extend(self.merger.take(encode));
         }
         self.append(lines).await;
     }
 
-    /// Writes the records of events that were counted until now.
+    /// Writes one merged record for each set of repeated events that has so far only been counted.
     async fn write_merged(&mut self) {
         let snapshot = self.snapshots.current();
         let lines = self.merger.take(|event| encode(event, &self.gateway, &snapshot));
@@ -195,19 +198,18 @@ impl AuditWriter {
         {
             warn!(%error, "audit records could not be written to the spool");
         }
-        self.metrics.recorded(written as u64);
         if (written as u64) < count {
-            self.metrics.dropped("disk", count - written as u64);
+            self.metrics.audit_dropped.add("disk", count - written as u64);
         }
     }
 
-    /// Runs once a second: syncs written lines and closes the active file when it is old enough.
+    /// Runs once a second. Syncs the current log file to disk, and closes it for upload when it is old enough.
     pub(super) async fn tick(&mut self) {
         let now = self.clock.now();
         if self.merger.is_due(now) {
             self.write_merged().await;
         }
-        // Otherwise an idle gateway would start a blocking task every second.
+        // Returns early if there is nothing to do. Otherwise an idle gateway would start a blocking task every second.
         if self.spool.as_ref().is_some_and(|spool| spool.is_idle(now)) {
             return;
         }
@@ -228,7 +230,7 @@ impl AuditWriter {
         }
     }
 
-    /// Closes the active file and notifies the uploader.
+    /// Writes the outstanding merged records, closes the current log file and wakes the upload task.
     pub(super) async fn close(&mut self) {
         self.write_merged().await;
         self.with_spool(AuditSpool::close).await;

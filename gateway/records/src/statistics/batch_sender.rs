@@ -12,12 +12,14 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-/// How long [`BatchSender::flush`] waits. Without a quorum, a query is answered without the newest counts.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a query or a stopping gateway waits for buffered items to reach the metadata. Without a quorum, a query is
+/// answered without the newest counts.
+pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Gathers items between two sends. It has to limit its own size, because the metadata may be unavailable for long.
+/// Collects items in memory until they are sent to the metadata as a batch. An implementation has to limit its own
+/// size, because the metadata may be unavailable for a long time.
 pub(crate) trait Buffer: Send + 'static {
-    /// What the buffer holds, for the log.
+    /// A description of the buffered items for log messages, such as "statistics".
     const CONTENT: &'static str;
     /// The time between two sends, unless the buffer [is due](Self::is_due) earlier.
     const INTERVAL: Duration;
@@ -26,17 +28,17 @@ pub(crate) trait Buffer: Send + 'static {
     /// The time from a failed send to the next attempt.
     const RETRY_PAUSE: Duration = Self::INTERVAL;
 
-    /// Whether the next send should not wait for the interval.
+    /// Whether the buffered items should be sent now, without waiting for `INTERVAL` to pass.
     fn is_due(&self) -> bool {
         false
     }
 
-    /// Removes the items of the next send.
+    /// Takes the next batch of items out of the buffer, as commands for the metadata.
     fn take_commands(&mut self) -> Vec<Command>;
 }
 
-/// Sends the content of a [`Buffer`]. A command is repeated until the metadata confirms it. A command that has timed out may have
-/// been applied nevertheless, and then counts twice.
+/// Sends the content of a [`Buffer`]. A command is repeated until the metadata confirms it. A command that has timed
+/// out may have been applied nevertheless, and then counts twice.
 pub(crate) struct BatchSender<B> {
     meta: Arc<dyn MetaStore>,
     buffer: Mutex<B>,
@@ -73,16 +75,17 @@ impl<B: Buffer> BatchSender<B> {
         self.due.notify_one();
     }
 
-    /// Sends now. Returns whether the metadata has confirmed everything that was sent.
+    /// Sends the buffered items now. Returns whether the metadata has confirmed all of them.
     pub async fn send(&self) -> bool {
         self.send_exclusively(&mut *self.sending.lock().await).await
     }
 
-    /// Sends before a query, so that its answer includes the counts of this gateway. Does nothing after a failed send, because
-    /// each repetition of a command may count twice.
+    /// Sends the buffered counts before a query of the statistics, so that the answer includes them. Does nothing if
+    /// the last send has failed, because each retry of a command risks counting it twice.
     pub async fn flush(self: &Arc<Self>) {
         let sender = Arc::clone(self);
-        // In a task, because a send that is cancelled with its request would be repeated too.
+        // The send runs in a task of its own. If it were cancelled with the request, its command would be repeated and
+        // might count twice.
         let sent = tokio::spawn(async move {
             let mut has_failed = sender.sending.lock().await;
             if !*has_failed {
@@ -94,7 +97,9 @@ impl<B: Buffer> BatchSender<B> {
 
     async fn send_exclusively(&self, has_failed: &mut bool) -> bool {
         let sent = async {
-            // The buffer keeps adding up while earlier commands are unconfirmed, so these never accumulate.
+            // Earlier commands are retried first, and new ones are taken from the buffer only once those are confirmed.
+            // During an outage the counts thus add up in the buffer, and the list of unconfirmed commands does not
+            // grow.
             self.propose_unconfirmed().await?;
             self.with_buffer(|buffer| self.unconfirmed.lock().extend(buffer.take_commands()));
             self.propose_unconfirmed().await
@@ -113,7 +118,7 @@ impl<B: Buffer> BatchSender<B> {
         Ok(())
     }
 
-    /// Sends until `stop`, and what is left after it.
+    /// Sends batches until `stop` is cancelled, and then sends what is left.
     pub async fn run(&self, stop: &CancellationToken) {
         let is_due = || self.with_buffer(|buffer| buffer.is_due());
         let wait = async |has_succeeded: bool| {

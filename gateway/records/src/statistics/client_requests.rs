@@ -1,30 +1,29 @@
-//! Adds the requests of clients to the statistics, to the recent pulls, and to the metrics of registries.
+//! Adds the requests of clients to the statistics and to the metrics of registries.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use roadstead_base::memory::hasher::SeededHasher;
-use roadstead_base::metadata::snapshot::Snapshot;
-use roadstead_base::metrics::RegistryMetrics;
+use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::records::statistics::{Counts, HalfHour, Series, StatisticsRow, account_label};
 
 use super::pull_definition::{CountedRequest, OpenLookups};
-use super::recent_pulls::RecentPulls;
 use super::store::Statistics;
 use crate::audit::RequestObserver;
 use crate::audit::record::PullRecord;
+use crate::metrics::RegistryMetrics;
 
-/// See the module documentation.
+/// Adds the requests of clients to the statistics, to the list of recent pulls, and to the metrics of registries.
 pub struct ClientRequestCounter {
     lookups: OpenLookups,
     statistics: Arc<Statistics>,
-    recent: Arc<RecentPulls>,
     metrics: RegistryMetrics,
 }
 
-/// What the requests of a batch are added up by. It borrows its texts, so that only distinct values cost an allocation.
+/// Requests with equal labels are summed into one row of statistics. The labels are borrowed, so that only distinct
+/// combinations cost an allocation.
 #[derive(PartialEq, Eq, Hash)]
 struct RequestLabels<'a> {
     half_hour: HalfHour,
@@ -48,15 +47,15 @@ impl<'a> RequestLabels<'a> {
             upstream: refusal.and_then(|refusal| refusal.upstream).or(outcome.upstream),
             repository: &pull.repository,
             tag: request.tag.as_ref(),
-            account: (principal.kind, principal.account),
+            account: (principal.kind.label(), principal.account),
             rule: refusal.map(|refusal| refusal.rule.as_str()),
         }
     }
 }
 
 impl ClientRequestCounter {
-    pub fn new(statistics: Arc<Statistics>, recent: Arc<RecentPulls>, metrics: RegistryMetrics) -> Self {
-        Self { lookups: OpenLookups::default(), statistics, recent, metrics }
+    pub fn new(statistics: Arc<Statistics>, metrics: RegistryMetrics) -> Self {
+        Self { lookups: OpenLookups::default(), statistics, metrics }
     }
 
     fn add_rows(&self, labels: &RequestLabels<'_>, counts: Counts) {
@@ -88,10 +87,10 @@ impl ClientRequestCounter {
 
 impl RequestObserver for ClientRequestCounter {
     fn observe(&mut self, records: &[&PullRecord], snapshot: &Snapshot) {
-        // Clients can name any number of registries that do not exist.
+        // Requests for unknown registries are not counted: clients can invent any number of them, and each would add
+        // rows.
         let records = records.iter().filter(|record| snapshot.registries.contains_key(&record.pull.registry));
         let requests: Vec<_> = records.map(|record| self.lookups.count(record)).collect();
-        self.recent.add(&requests, snapshot);
         let mut sums: HashMap<RequestLabels<'_>, Counts, SeededHasher> = HashMap::default();
         for request in &requests {
             let counts = Counts { last_pulled_at: request.record.at.0, ..request.counts };

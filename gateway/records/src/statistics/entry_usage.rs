@@ -1,4 +1,5 @@
-//! The download counts and last uses of cache entries, and the last uses of tokens. Cleanups and evictions decide by them.
+//! The download counts and last uses of cache entries, and the last uses of tokens. Cleanups and evictions use them to
+//! decide what to delete.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,13 +18,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::batch_sender::{BatchSender, Buffer};
 
-/// How often access counts are sent to the metadata.
-const TOUCH_EVERY: Duration = Duration::from_secs(5);
-
-/// With this many distinct entries, the counts are sent early. Beyond twice as many, new entries are not counted.
+/// When uses of this many distinct cache entries are buffered, they are sent to the metadata early. Beyond twice as
+/// many, uses of further entries are not counted.
 const TOUCH_BATCH_MAX: usize = 10_000;
 
-/// The uses of entries and tokens that the metadata does not have yet.
+/// Buffers the uses of cache entries and tokens, and sends them to the metadata in batches.
 pub struct UsageLog {
     entries: BatchSender<EntryUses>,
     tokens: BatchSender<TokenUses>,
@@ -39,7 +38,7 @@ struct EntryUses {
 
 impl Buffer for EntryUses {
     const CONTENT: &'static str = "download counts";
-    const INTERVAL: Duration = TOUCH_EVERY;
+    const INTERVAL: Duration = Duration::from_secs(5);
 
     fn is_due(&self) -> bool {
         self.uses.len() >= TOUCH_BATCH_MAX
@@ -59,12 +58,13 @@ impl Buffer for EntryUses {
     }
 }
 
-/// The configuration bounds the number of tokens.
+/// The last use of each token. The map needs no limit of its own, because the configuration bounds the number of
+/// tokens.
 struct TokenUses(HashMap<TokenId, Timestamp>);
 
 impl Buffer for TokenUses {
     const CONTENT: &'static str = "the last uses of tokens";
-    const INTERVAL: Duration = TOUCH_EVERY;
+    const INTERVAL: Duration = EntryUses::INTERVAL;
 
     fn take_commands(&mut self) -> Vec<Command> {
         let uses: Vec<_> = self.0.drain().map(|(token, used_at)| TokenUse { token, used_at }).collect();
@@ -110,17 +110,18 @@ impl UsageLog {
         self.tokens.with_buffer(|uses| uses.0.insert(token.id, self.clock.now()));
     }
 
-    /// Sends the uses of entries without waiting for more. Prefetched layers are deleted first if no client has read them.
+    /// Triggers an early send of the buffered uses of cache entries. Called when a prefetched layer is first read:
+    /// until the metadata knows of that use, the layer is among the first to be evicted.
     pub fn send_soon(&self) {
         self.entries.send_soon();
     }
 
-    /// Sends the uses of entries, and waits for the answer of the metadata.
+    /// Sends the buffered uses of cache entries to the metadata now, and waits for its answer.
     pub async fn send(&self) {
         self.entries.send().await;
     }
 
-    /// Sends every few seconds until `stop`, and once more after it.
+    /// Sends the buffered uses to the metadata every few seconds until `stop` is cancelled, and then one last time.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         tokio::join!(self.entries.run(&stop), self.tokens.run(&stop));
     }

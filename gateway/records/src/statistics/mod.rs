@@ -1,17 +1,16 @@
 //! What a gateway counts, and how the counts reach the metadata.
 //!
-//! Counts are added up in memory and sent in batches, so a pull never causes a raft write of its own. The requests of clients are
-//! counted in the task that writes the audit log, outside the path of a pull. The upstream client counts its own requests.
+//! Counts are added up in memory and sent in batches, so a pull never causes a raft write of its own. The requests of
+//! clients are counted in the task that writes the audit log, outside the path of a pull. The upstream client counts
+//! its own requests.
 
 mod batch_sender;
 mod client_requests;
 mod entry_usage;
 mod pull_definition;
-mod recent_pulls;
 mod store;
 
-pub(crate) use batch_sender::{BatchSender, Buffer};
+pub(crate) use batch_sender::{BatchSender, Buffer, FLUSH_TIMEOUT};
 pub use client_requests::ClientRequestCounter;
 pub use entry_usage::UsageLog;
-pub use recent_pulls::{GroupPulls, RECENT_SPAN, RecentPulls};
 pub use store::Statistics;

@@ -1,4 +1,5 @@
-//! A gateway's access to the statistics in the metadata: it adds its counts once a minute, and reads those of all gateways.
+//! A gateway's access to the statistics in the metadata: it adds its counts once a minute, and reads those of all
+//! gateways.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -6,7 +7,6 @@ use std::time::Duration;
 
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
 use roadstead_base::memory::hasher::SeededHasher;
-use roadstead_base::metrics::AuditMetrics;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
@@ -16,30 +16,31 @@ use roadstead_proto::records::statistics::{Counts, StatisticsPage, StatisticsQue
 use tokio_util::sync::CancellationToken;
 
 use super::batch_sender::{BatchSender, Buffer};
+use crate::metrics::RecordMetrics;
 
-/// Rows in one command: some 150 KiB of the raft log.
+/// Maximum number of statistics rows in one write to the metadata: about 150 KiB of the raft log.
 const ROWS_PER_COMMAND: usize = 1000;
 /// Rows that are kept while the metadata is unavailable, some 400 bytes each.
 const WAITING_MAX: usize = 3 * limits::IMAGE_ROWS_MAX as usize;
-/// Concurrent queries. Each may make a node read a million rows.
+/// Maximum number of concurrent statistics queries. Each may make a metadata node read a million rows.
 const QUERIES_MAX: usize = 8;
 const QUERIES_OF_A_GROUP_MAX: usize = 4;
 
-/// See the module documentation.
+/// Sends this gateway's counts to the statistics in the metadata, and queries the statistics of all gateways.
 pub struct Statistics {
     sender: Arc<BatchSender<UnsentRows>>,
     meta: Arc<dyn MetaStore>,
     queries: ConcurrencyLimits<GroupId>,
-    metrics: AuditMetrics,
+    metrics: RecordMetrics,
 }
 
-/// The keys are rows without their counts.
+/// The counts that have not been sent yet. Each key is a row whose `counts` field is empty.
 #[derive(Default)]
 struct UnsentRows(HashMap<StatisticsRow, Counts, SeededHasher>);
 
 impl Buffer for UnsentRows {
     const CONTENT: &'static str = "statistics";
-    const INTERVAL: Duration = Duration::from_secs(60);
+    const INTERVAL: Duration = Duration::from_mins(1);
 
     fn take_commands(&mut self) -> Vec<Command> {
         let row = |(labels, counts)| StatisticsRow { counts: Some(counts), ..labels };
@@ -49,7 +50,7 @@ impl Buffer for UnsentRows {
 }
 
 impl Statistics {
-    pub fn new(meta: Arc<dyn MetaStore>, metrics: AuditMetrics) -> Self {
+    pub fn new(meta: Arc<dyn MetaStore>, metrics: RecordMetrics) -> Self {
         let queries = ConcurrencyLimits::new(QUERIES_MAX, QUERIES_OF_A_GROUP_MAX);
         Self { sender: Arc::new(BatchSender::new(Arc::clone(&meta), UnsentRows::default())), meta, queries, metrics }
     }
@@ -61,22 +62,25 @@ impl Statistics {
             if rows.len() < WAITING_MAX || rows.contains_key(&row) {
                 rows.entry(row).or_default().add(counts);
             } else {
-                self.metrics.dropped("statistics", 1);
+                self.metrics.audit_dropped.add("statistics", 1);
             }
         });
     }
 
-    /// Sends the counts of this gateway now, so that a user of a single process sees the pull of a moment ago.
+    /// Sends this gateway's buffered counts to the metadata now, so that a report includes the pulls that it has just
+    /// served.
     pub async fn flush(&self) {
         self.sender.flush().await;
     }
 
-    /// Runs a query when the group of the caller has its turn. Without a quorum, one node answers with what it has.
+    /// Runs a statistics query, subject to the concurrency limit of the caller's group (tenant). If the raft group has
+    /// no quorum, a single node answers with the data that it has.
     pub async fn read(&self, caller: GroupId, query: &StatisticsQuery) -> Result<StatisticsPage, MetaError> {
         let slot = self.queries.take(&caller).await;
         let meta = Arc::clone(&self.meta);
         let query = query.clone();
-        // In a task, because the node goes on reading if the client disconnects.
+        // The query runs in its own task, so that it counts towards the concurrency limit until the metadata node has
+        // answered. The node keeps working on it even if the client disconnects.
         let read = tokio::spawn(async move {
             let _slot = slot;
             match meta.statistics(&query, Consistency::Linearizable).await {
@@ -89,7 +93,7 @@ impl Statistics {
         read.await.map_err(|error| MetaError::Unavailable(error.to_string()))?
     }
 
-    /// Sends every minute until `stop`, and once more after it.
+    /// Sends the buffered counts to the metadata every minute until `stop` is cancelled, and then one last time.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         self.sender.run(&stop).await;
     }
@@ -109,7 +113,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_queries_of_a_group_wait_for_each_other_and_not_for_those_of_other_groups() {
         let meta = Arc::new(InMemoryMeta::new(Arc::new(ManualClock::at(Timestamp(0)))));
-        let statistics = Statistics::new(meta, AuditMetrics::new(&Telemetry::new().unwrap().meter()));
+        let statistics = Statistics::new(meta, RecordMetrics::new(&Telemetry::new().unwrap().meter()));
         let _running = [(); QUERIES_OF_A_GROUP_MAX].map(|()| statistics.queries.try_take(&GroupId(1)));
         let query = StatisticsQuery::total(Series::Totals, Timestamp(0), Timestamp(1));
         for (group, is_answered) in [(1, false), (2, true)] {

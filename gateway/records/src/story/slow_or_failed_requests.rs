@@ -1,4 +1,5 @@
-//! Follows a request to its end, and decides whether it gets a story.
+//! Tracks a request to its end. If it failed, was slow or ran into an error along the way, what happened is stored as a
+//! diagnostic record (a *story*).
 
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -20,7 +21,7 @@ use roadstead_base::telemetry::steps;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId};
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::records::story::{Cause, Step, Story};
-use roadstead_proto::trace::{Span, TRACEPARENT, Trace, TraceContext};
+use roadstead_proto::trace::{ExportWhen, Span, TRACEPARENT, Trace, TraceContext};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::store::StoryLog;
@@ -30,10 +31,10 @@ const SLOW_HEADERS: Duration = Duration::from_secs(5);
 /// A body is slow if it takes this long, at less than [`SLOW_BYTES_PER_SECOND`].
 const SLOW_BODY: Duration = Duration::from_secs(30);
 const SLOW_BYTES_PER_SECOND: u64 = 1_000_000;
-/// Longest path in a span, in bytes.
+/// Maximum length, in bytes, of the URL path that is recorded in a tracing span.
 const PATH_MAX: usize = 600;
 
-/// What a request asks for.
+/// Identifies a request, and the content that it asks for, in the diagnostic record of a failed or slow pull.
 pub struct StoryRequest {
     pub id: HeaderValue,
     pub client: IpAddr,
@@ -43,18 +44,19 @@ pub struct StoryRequest {
     pub reference: Option<Reference>,
 }
 
-/// A request that has not ended. It ends when this is dropped, so that a client that gives up leaves a story too.
+/// Tracks a running request, and stores a diagnostic record of it if it fails or is slow. The record is written when
+/// this value is dropped, so a request whose client gives up is recorded too.
 pub struct RunningStory {
     log: Arc<StoryLog>,
     trace: Trace,
     request: StoryRequest,
     method: Method,
-    /// Scheme and path, if spans are exported.
+    /// The scheme and path of the request's URL. Set only if tracing spans are exported.
     url: Option<(&'static str, String)>,
-    /// `None` if the credentials are not valid.
+    /// The client's identity. `None` if its credentials are not valid.
     pub principal: Option<Principal>,
     pub permit: Option<Permit>,
-    /// The status, the cache status, and the time of the headers.
+    /// The status of the response, its cache status, and the time from the request to the response headers.
     response: Option<(StatusCode, &'static str, Duration)>,
     failure: Option<Step>,
     sent: u64,
@@ -62,7 +64,7 @@ pub struct RunningStory {
     _running: TaskTrackerToken,
 }
 
-/// The span of the client that a request belongs to.
+/// The client's trace context, from the `traceparent` header of a request.
 pub fn trace_parent(head: &Parts) -> Option<TraceContext> {
     head.headers.get(TRACEPARENT)?.to_str().ok()?.parse().ok()
 }
@@ -103,13 +105,14 @@ impl RunningStory {
         self.failure = Some(Step { after: self.trace.elapsed(), ..step });
     }
 
-    /// Ends the request with a response that refuses it.
+    /// Notes that the request was refused with `status`, and stops tracking it.
     pub fn refuse(mut self: Box<Self>, status: StatusCode) {
         self.response = Some((status, "none", self.trace.elapsed()));
         self.is_complete = true;
     }
 
-    /// Notes the headers of the response. The request ends with its body, whose error `explain` turns into a step.
+    /// Notes the status of the response, and wraps its body so that the request is tracked until the body ends. If the
+    /// body fails, `explain` describes the error for the diagnostic record.
     pub fn respond(
         mut self: Box<Self>,
         response: Response,
@@ -132,8 +135,9 @@ impl RunningStory {
             || (duration >= SLOW_BODY && self.sent < duration.as_secs().saturating_mul(SLOW_BYTES_PER_SECOND))
     }
 
-    /// The step that explains the outcome. `None` if the request needs no story. A client that leaves early has cancelled its
-    /// pull, unless it has waited long.
+    /// Picks the event (`Step`) that best explains why the request failed or was slow. `None` if the request had no
+    /// problem worth recording. A client that disconnects is taken to have cancelled its pull, which is no problem,
+    /// unless it had waited long.
     fn explanation(&self, steps: &[Step], after: Duration) -> Option<Step> {
         let at_end = |cause, text| Some(Step { after, ..Step::failure(cause, text) });
         if self.failure.is_some() {
@@ -146,7 +150,8 @@ impl RunningStory {
         if !self.is_complete && !self.is_slow(after) {
             return None;
         }
-        // A failing store is the least of the faults: it delays no pull.
+        // An error of the object store is reported as the cause only if there is no other error, because it does not
+        // delay a pull.
         let faults = steps.iter().filter(|step| step.cause.is_some());
         let fault = faults.min_by_key(|step| step.cause == Some(Cause::Storage)).cloned();
         fault.or_else(|| match (self.is_complete, self.is_slow(after)) {
@@ -163,12 +168,15 @@ impl RunningStory {
         })
     }
 
-    /// Adds what the trace does not have: the decision before its steps, and the outcome after them.
+    /// The timeline of the request for its diagnostic record: the authorisation decision, the events in `traced`, and
+    /// the outcome.
     fn all_steps(&self, traced: Vec<Step>, explanation: Option<&Step>, duration: Duration) -> Vec<Step> {
         let mut all = self.permit.as_ref().map(Permit::steps).unwrap_or_default();
         all.extend(traced);
         if let Some((status, cache, after)) = self.response.filter(|(status, ..)| status.is_success()) {
-            all.extend((cache == "hit").then(|| Step { after, ..steps::cached() }));
+            if cache == "hit" {
+                all.push(Step { after, ..steps::cached() });
+            }
             let stale = if cache == "stale" { " with the cached copy" } else { "" };
             all.push(Step { after, ..Step::new(format!("The client gets {status}{stale}.")) });
         }
@@ -184,7 +192,9 @@ impl RunningStory {
         all
     }
 
-    /// The group of the registry, unless the client belongs to another one: it must not write into that group's stories.
+    /// The group (tenant) that may read the diagnostic record of this request. Normally this is the group that owns the
+    /// registry. If a signed-in client has no access to that group, its own group is used, so that it cannot flood the
+    /// records of another group.
     fn group(&self) -> Option<GroupId> {
         let of_registry = self.request.registry.and_then(|id| self.log.group_of(id));
         match &self.principal {
@@ -247,7 +257,7 @@ impl RunningStory {
             span.text("roadstead.cause", cause.name());
         }
         span.steps(steps);
-        // By the semantic conventions, a status below 500 is no error of a server.
+        // In OpenTelemetry's semantic conventions, a status below 500 is not an error of a server span.
         let is_error = !self.is_complete || self.response.is_some_and(|(status, ..)| status.is_server_error());
         span.end(cause.filter(|_| is_error).map(Cause::name));
     }
@@ -258,7 +268,8 @@ impl Drop for RunningStory {
         let duration = self.trace.elapsed();
         let traced = self.trace.take_steps();
         let explanation = self.explanation(&traced, duration);
-        let span = self.trace.end(explanation.is_some(), || format!("{} {}", self.method, self.route()));
+        let export = if explanation.is_some() { ExportWhen::Always } else { ExportWhen::Sampled };
+        let span = self.trace.end(export, || format!("{} {}", self.method, self.route()));
         if explanation.is_none() && span.context().is_none() {
             return;
         }
@@ -270,11 +281,13 @@ impl Drop for RunningStory {
     }
 }
 
-/// The body of a response whose story is not complete before the last byte.
+/// A response body that counts its bytes and notes its errors for the request's diagnostic record. The request counts
+/// as ended when the body is dropped.
 struct StoryBody {
     body: Body,
     story: Box<RunningStory>,
-    /// From `Content-Length`. The server does not poll a body beyond it.
+    /// The value of `Content-Length`. It is needed to detect the end of the body, because the server stops polling
+    /// after that many bytes.
     length: Option<u64>,
     explain: fn(&axum::Error) -> Step,
 }
@@ -285,7 +298,8 @@ impl http_body::Body for StoryBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let Self { body, story, length, explain } = &mut *self;
-        // A body that cannot be read to its end continues from another source, which adds steps.
+        // The body is polled inside the request's trace, so that events during streaming are recorded, such as a switch
+        // from the store to the upstream.
         let frame = ready!(story.trace().call(|| Pin::new(&mut *body).poll_frame(cx)));
         match &frame {
             Some(Ok(frame)) => {

@@ -1,15 +1,14 @@
-//! Sends stories to the metadata, and searches them.
+//! Writes the diagnostic records of failed or slow requests (*stories*) to the metadata, and searches them.
 //!
-//! A story is sent at once, so that every gateway finds it when the client has printed its error. While the metadata takes no
-//! writes, only this gateway has it.
+//! A story is sent at once, so that every gateway finds it by the time that the client has printed its error. While the
+//! metadata accepts no writes, only this gateway has the story.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use roadstead_base::headers::client_address::ClientNetwork;
-use roadstead_base::metadata::configuration_watch::Snapshots;
-use roadstead_base::metrics::StoryMetrics;
+use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId};
 use roadstead_proto::metadata::MetaStore;
@@ -17,43 +16,44 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::records::story::search::{FoundStories, StoryQuery};
 use roadstead_proto::records::story::{Cause, Story};
-use roadstead_proto::time::{Monotonic, Timestamp};
+use roadstead_proto::time::{MINUTE, Monotonic, Timestamp};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::statistics::{BatchSender, Buffer};
+use crate::metrics::RecordMetrics;
+use crate::statistics::{BatchSender, Buffer, FLUSH_TIMEOUT};
 
-/// Most stories in one write. With the pause after it, a gateway adds four writes and some 150 KiB a second to the raft log, however
-/// many pulls fail.
+/// Maximum number of records of failed or slow requests in one write to the metadata. A gateway writes at most four
+/// times a second, so it adds at most about 150 KiB a second to the raft log, however many pulls fail.
 const BATCH_MAX: usize = 50;
-/// Most stories that wait. The oldest ones are dropped, first those of clients without a token.
+/// Maximum number of records of failed or slow requests that wait to be sent. Beyond that, the oldest are dropped,
+/// beginning with those of clients without a token.
 const UNSENT_MAX: usize = 1000;
-/// Most stories of one client, group and cause in a minute.
+/// At most this many failed or slow requests are recorded per minute for one combination of client, tenant and cause.
 const STORIES_OF_A_CLIENT_MAX: u32 = 120;
-const MINUTE: Duration = Duration::from_secs(60);
-/// Most clients whose stories are counted in a minute.
+/// Maximum number of counters for the per-client limit on recorded requests. When it is reached, all counters are
+/// reset.
 const CLIENTS_MAX: usize = 10_000;
-/// How long a stopping gateway waits for its last requests to end, and then for the metadata to take their stories.
-const END_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// See the module documentation.
+/// Writes the diagnostic records of failed or slow requests to the metadata, and searches the records of all gateways.
 pub struct StoryLog {
     gateway: String,
     meta: Arc<dyn MetaStore>,
     snapshots: Arc<Snapshots>,
     clock: Arc<dyn Clock>,
-    metrics: StoryMetrics,
+    metrics: RecordMetrics,
     sender: BatchSender<UnsentStories>,
     running: TaskTracker,
-    /// When a draining gateway closes its connections.
+    /// Set at shutdown: the time at which the gateway closes its remaining connections.
     closes_at: OnceLock<Instant>,
 }
 
 #[derive(Debug, Default)]
 struct UnsentStories {
-    /// In the order in which they are sent: by whether the client has no token, and by number.
+    /// The records of failed or slow requests, in sending order: those of clients with a token first, and within each
+    /// kind the oldest first.
     stories: BTreeMap<(bool, u64), Story>,
     last_number: u64,
     counts: HashMap<(ClientNetwork, bool, Option<GroupId>, Cause), u32>,
@@ -61,21 +61,26 @@ struct UnsentStories {
 }
 
 impl UnsentStories {
-    /// Returns whether a story was dropped: this one, or the oldest.
-    fn add(&mut self, story: Story, now: Monotonic) -> bool {
+    /// Queues the record of a failed or slow request, unless its client has exceeded the limit per minute. If the queue
+    /// is full, the oldest record is dropped, preferably one of a client without a token.
+    fn add(&mut self, story: Story, now: Monotonic) {
         if self.counted_since.is_none_or(|since| now.since(since) >= MINUTE) || self.counts.len() >= CLIENTS_MAX {
             self.counts.clear();
             self.counted_since = Some(now);
         }
         let count = self.counts.entry((story.client.into(), story.has_token(), story.group, story.cause)).or_default();
         if *count == STORIES_OF_A_CLIENT_MAX {
-            return true;
+            return;
         }
         *count += 1;
         self.last_number += 1;
         self.stories.insert((!story.has_token(), self.last_number), story);
         let oldest = self.stories.range((true, 0)..).chain(&self.stories).next().map(|(key, _)| *key);
-        self.stories.len() > UNSENT_MAX && oldest.and_then(|key| self.stories.remove(&key)).is_some()
+        if let Some(key) = oldest
+            && self.stories.len() > UNSENT_MAX
+        {
+            self.stories.remove(&key);
+        }
     }
 }
 
@@ -101,7 +106,7 @@ impl StoryLog {
         meta: Arc<dyn MetaStore>,
         snapshots: Arc<Snapshots>,
         clock: Arc<dyn Clock>,
-        metrics: StoryMetrics,
+        metrics: RecordMetrics,
     ) -> Self {
         Self {
             gateway,
@@ -131,7 +136,8 @@ impl StoryLog {
         self.running.token()
     }
 
-    /// Notes the end of the drain. Responses that break off from then on were ended by this gateway, and not by their clients.
+    /// Sets the time at which a shutdown closes the remaining connections. Responses that break off from then on were
+    /// ended by this gateway, and not by their clients.
     pub fn connections_close_at(&self, deadline: Instant) {
         let _ = self.closes_at.set(deadline);
     }
@@ -141,14 +147,12 @@ impl StoryLog {
     }
 
     pub(super) fn add(&self, story: Story) {
-        self.metrics.added(story.cause);
-        if self.sender.with_buffer(|unsent| unsent.add(story, self.clock.monotonic())) {
-            self.metrics.dropped();
-        }
+        self.metrics.stories.add(story.cause.name(), 1);
+        self.sender.with_buffer(|unsent| unsent.add(story, self.clock.monotonic()));
     }
 
-    /// Searches the stories of all gateways. Also returns whether the result is complete: without a quorum, the newest stories of
-    /// other gateways are missing.
+    /// Searches the records of failed or slow requests of all gateways. Also returns whether the result is complete:
+    /// without a raft quorum, the newest records of other gateways are missing.
     pub async fn search(&self, query: &StoryQuery) -> (FoundStories, bool) {
         let mut unsent: Vec<Story> = self.sender.with_buffer(|unsent| unsent.stories.values().cloned().collect());
         for command in self.sender.unconfirmed() {
@@ -164,22 +168,24 @@ impl StoryLog {
         };
         let causes = found.causes.clone();
         found.search(query, unsent);
-        // With a quorum, most of them were stored meanwhile, and would count twice.
+        // If the metadata's answer is up to date, its counts by cause replace the merged ones. Most of the `unsent`
+        // records have reached the metadata by now, and would otherwise be counted twice.
         if is_complete {
             found.causes.extend(causes);
         }
         (found, is_complete)
     }
 
-    /// Sends stories until `stop`, and the last ones after it.
+    /// Sends the records of failed or slow requests to the metadata until `stop` is cancelled. Then waits briefly for
+    /// running requests, and sends the remaining records.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let ended = CancellationToken::new();
         let last_requests = async {
             stop.cancelled().await;
             self.running.close();
-            let _ = timeout(END_TIMEOUT, self.running.wait()).await;
+            let _ = timeout(FLUSH_TIMEOUT, self.running.wait()).await;
             ended.cancel();
-            tokio::time::sleep(END_TIMEOUT).await;
+            tokio::time::sleep(FLUSH_TIMEOUT).await;
         };
         tokio::select! {
             () = last_requests => {}
@@ -199,18 +205,22 @@ mod tests {
     #[test]
     fn a_client_with_many_failures_loses_only_its_own_stories_of_that_cause_and_minute() {
         let mut unsent = UnsentStories::default();
-        let dropped = (0..1000).filter(|_| unsent.add(of_client(1), Monotonic(0))).count();
-        assert_eq!(dropped, 1000 - STORIES_OF_A_CLIENT_MAX as usize);
-        assert!(!unsent.add(of_client(2), Monotonic(0)));
-        assert!(!unsent.add(Story { cause: Cause::Rule, ..of_client(1) }, Monotonic(0)));
-        assert!(!unsent.add(of_client(1), Monotonic(0).after(MINUTE)));
+        for _ in 0..1000 {
+            unsent.add(of_client(1), Monotonic(0));
+        }
+        unsent.add(of_client(2), Monotonic(0));
+        unsent.add(Story { cause: Cause::Rule, ..of_client(1) }, Monotonic(0));
+        unsent.add(of_client(1), Monotonic(0).after(MINUTE));
+        assert_eq!(unsent.stories.len(), STORIES_OF_A_CLIENT_MAX as usize + 3);
     }
 
     #[test]
     fn without_the_metadata_the_newest_stories_wait() {
         let mut unsent = UnsentStories::default();
-        let dropped = (0..30_000).filter(|number| unsent.add(of_client(*number), Monotonic(0))).count();
-        assert_eq!((dropped, &*unsent.stories.values().next().unwrap().request_id), (30_000 - UNSENT_MAX, "29000"));
+        for number in 0..30_000 {
+            unsent.add(of_client(number), Monotonic(0));
+        }
+        assert_eq!((unsent.stories.len(), &*unsent.stories.values().next().unwrap().request_id), (UNSENT_MAX, "29000"));
         assert!(unsent.counts.len() <= CLIENTS_MAX);
     }
 

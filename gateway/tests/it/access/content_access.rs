@@ -4,8 +4,6 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use roadstead_base::telemetry::Telemetry;
-use roadstead_loadtest::image::{Image, Manifest};
-use roadstead_loadtest::registry::{self, Effect, Fault, Kind};
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::UpstreamSettings;
@@ -16,6 +14,8 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::{Consistency, Query, QueryResponse};
 use roadstead_proto::metadata::{MetaError, MetaStore, Watch};
 use roadstead_state::memory::InMemoryMeta;
+use roadstead_synthetic::image::{Image, Manifest};
+use roadstead_synthetic::registry::{self, Effect, Fault, Kind};
 
 use crate::support::world::{OtherGateway, World, blob, client, eventually, manifest, pause_time, read};
 
@@ -183,7 +183,7 @@ async fn a_redirect_does_not_prove_content_access() {
     let answer = world.get(&blob("no/business", layer)).await;
     assert_eq!((answer.status.as_u16(), answer.code().as_str()), (502, "UNAVAILABLE"));
 
-    // The same for a running download.
+    // The redirect gives no access to a blob whose download is still running, either.
     let running = image(10);
     world.upstream().push("tenant/secret", "y", &running);
     let layer = running.layers()[0].digest();

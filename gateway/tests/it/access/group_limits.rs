@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::future::join_all;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Effect, Fault, Kind};
 use roadstead_proto::configuration::registry::{GroupId, RegistryId};
 use roadstead_proto::configuration::upstream::{AuthMethod, UpstreamSettings};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Effect, Fault, Kind};
 use serde_json::{Value, json};
 use tracing::{Event, Metadata, Subscriber, span};
 
@@ -202,8 +202,9 @@ async fn the_requested_warm_ups_of_a_group_take_turns() {
     pause_time();
     let office = ManagementWorld::open().await;
     let upstream = office.world.upstream();
-    (0..12)
-        .for_each(|seed| upstream.push(&format!("team/n{seed}"), "1", &Image::builder(seed).layers(&[1000]).build()));
+    for seed in 0..12 {
+        upstream.push(&format!("team/n{seed}"), "1", &Image::builder(seed).layers(&[1000]).build());
+    }
     upstream.set_faults([Fault::new(Effect::Hold).on(Kind::BlobGet)]);
     let request = |seed| office.maintainer().post(WARM_UP, json!({ "images": [format!("team/n{seed}:1")] }));
     let meanwhile = async {

@@ -6,7 +6,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use reqwest::{Method, Response};
 use ring::hmac;
-use roadstead_loadtest::image::Image;
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::identity_provider::{
     Claim, ClaimRuleSettings, Claims, Jwks, ProjectRule, ProjectRules, ProviderKind, ProviderSettings,
@@ -17,6 +16,7 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
 use crate::support::ci_system::{self, Ci, Key};
@@ -71,7 +71,7 @@ impl JobWorld {
         })
     }
 
-    /// The same claims with these changes.
+    /// The default claims, with the fields of `other` added or replaced.
     fn claims_with(&self, other: Value) -> Value {
         let mut claims = self.claims();
         claims.as_object_mut().unwrap().extend(other.as_object().unwrap().clone());
@@ -190,9 +190,9 @@ async fn a_pull_token_expires_with_its_id_token() {
     let now = jobs.world.clock.now().0 / 1000;
     let token = jobs.key.sign(&jobs.claims_with(json!({"exp": now + 100})));
     let answer: Value = serde_json::from_slice(&jobs.login(Some(&token)).await.bytes().await.unwrap()).unwrap();
-    assert_eq!(answer["expires_in"], 100 + limits::JWT_LEEWAY.as_secs());
+    assert_eq!(answer["expires_in"], 100 + limits::CLOCK_LEEWAY.as_secs());
     let jwt = answer["token"].as_str().unwrap();
-    jobs.advance_seconds(99 + limits::JWT_LEEWAY.as_secs());
+    jobs.advance_seconds(99 + limits::CLOCK_LEEWAY.as_secs());
     assert!(jobs.pulls(jwt).await);
     jobs.advance_seconds(1);
     assert!(!jobs.pulls(jwt).await && jobs.status(&token).await == 401);

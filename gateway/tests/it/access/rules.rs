@@ -1,15 +1,15 @@
 //! Rules of an upstream: which images are not requested from it, and the resulting answers.
 
 use reqwest::Method;
-use roadstead_loadtest::content::digest_of;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{self, Kind};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::rule::{Effect, Rule, Rules};
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
+use roadstead_synthetic::content::digest_of;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{self, Kind};
 
 use crate::support::world::{World, blob, eventually, manifest, read};
 

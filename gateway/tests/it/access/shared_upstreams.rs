@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Effect, Fault, Kind};
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, CreateRegistry};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use crate::prefetch::pushed;
 use crate::store::full_store::until_evicted;
@@ -99,7 +99,7 @@ async fn a_other_far_over_its_quota_does_not_keep_the_owner_from_storing() {
     pull_new(&world, OTHER_GROUP, "first", 1).await;
     world.limits.entries_per_group = 2;
     world.restart().await;
-    eventually("the quota was checked", async || world.counted("roadstead_cleanups_total", "done").await).await;
+    eventually("the quota was checked", async || world.counted("roadstead_groups_over_quota", " 1").await).await;
     let others = pull_new(&world, OTHER_GROUP, "others", 2).await;
     let owners = pull_new(&world, OWNER, "owners", 3).await;
     world.stop().await;

@@ -3,12 +3,12 @@
 use reqwest::Method;
 use roadstead_base::config::AnonymousPull;
 use roadstead_base::telemetry::Telemetry;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{self, Auth, Credentials, Fault, Kind, TokenAuth, TokenField};
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::token::{Role, TokenHash};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, PutToken};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{self, Auth, Credentials, Fault, Kind, TokenAuth, TokenField};
 
 use crate::support::world::{OtherGateway, World, blob, eventually, manifest};
 

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use reqwest::{Method, Response};
 use roadstead_base::config::Redirects;
-use roadstead_loadtest::content::digest_of;
-use roadstead_loadtest::image::{Image, Manifest};
-use roadstead_loadtest::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth, Upstream};
 use roadstead_proto::limits;
+use roadstead_synthetic::content::digest_of;
+use roadstead_synthetic::image::{Image, Manifest};
+use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth, Upstream};
 use serde_json::json;
 
 use crate::management_api::{ManagementWorld, of_group, v4};
@@ -74,7 +74,7 @@ impl TwoTenants {
         Self::with_registry(world, Config { auth: Auth::Token(guarded), ..Config::default() }).await
     }
 
-    /// The same with this registry of the owner.
+    /// Creates the two tenants, with `registry` as the owner's upstream.
     async fn with_registry(world: World, registry: Config) -> Self {
         let office = ManagementWorld::over(world).await;
         let owner = Tenant::create(&office, "owner", registry, Some(("owner", "secret"))).await;

@@ -5,7 +5,6 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use reqwest::{Method, Response};
-use roadstead_loadtest::image::Image;
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::registry::{GroupId, GroupRef, RegistryId, TokenId};
 use roadstead_proto::configuration::token::{Role, TokenHash};
@@ -14,6 +13,7 @@ use roadstead_proto::metadata::command::{Command, CreateRegistry, CreateToken, U
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::time::Timestamp;
+use roadstead_synthetic::image::Image;
 use serde_json::Value;
 
 use crate::support::world::{World, blob, eventually, manifest};
@@ -275,7 +275,7 @@ async fn the_last_use_of_a_token_is_recorded() {
     world.clock.advance(std::time::Duration::from_secs(50));
     jwt(&world, Some("rst_ci"), "").await;
     wait_until_recorded(&world, id).await;
-    // The same if the password is sent with the pull itself, as containerd does.
+    // The use is also recorded if the password is sent with the pull itself, as containerd does.
     world.clock.advance(std::time::Duration::from_secs(50));
     assert_eq!(status(&world, &manifest("a/b", "x"), "rst_ci").await, 200);
     wait_until_recorded(&world, id).await;

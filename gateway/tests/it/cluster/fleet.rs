@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Effect, Fault, Kind};
 use roadstead_proto::cache::lease::GatewayId;
 use roadstead_proto::configuration::registry::RegionId;
 use roadstead_proto::metadata::Leases as _;
 use roadstead_proto::metadata::fleet::{FleetMember, Registration, Report};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use crate::support::world::{OtherGateway, World, blob, eventually, manifest, read};
 

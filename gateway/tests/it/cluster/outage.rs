@@ -7,9 +7,6 @@ use std::time::Duration;
 
 use reqwest::Method;
 use roadstead_base::telemetry::Telemetry;
-use roadstead_loadtest::content::digest_of;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Authority, Effect, Fault, Kind, Signed};
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::clock::{Clock as _, ManualClock};
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
@@ -22,6 +19,9 @@ use roadstead_proto::metadata::command::{Command, PutToken};
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::time::Timestamp;
 use roadstead_rpc::{Dialer, Identity, IdentityPem};
+use roadstead_synthetic::content::digest_of;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Authority, Effect, Fault, Kind, Signed};
 
 use crate::support::world::{OtherGateway, World, blob, eventually, manifest, read};
 

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use reqwest::Method;
-use roadstead_loadtest::content::digest_of;
-use roadstead_loadtest::image::{Blob, Image};
-use roadstead_loadtest::registry::{Effect, Fault, Kind};
 use roadstead_proto::limits;
+use roadstead_synthetic::content::digest_of;
+use roadstead_synthetic::image::{Blob, Image};
+use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use crate::support::lease_connection::LeaseConnection;
 use crate::support::world::{OtherGateway, World, blob, eventually, manifest, pause_time, read};

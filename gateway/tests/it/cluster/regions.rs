@@ -11,14 +11,14 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Fault, Kind};
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::query::{Consistency, ContentQuery, ContentView};
 use roadstead_storage::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
 use roadstead_storage::error::StorageError;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Fault, Kind};
 
 use crate::support::world::{OtherGateway, World, blob, eventually, manifest, pause_time};
 

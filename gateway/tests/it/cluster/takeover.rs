@@ -9,11 +9,11 @@ use reqwest::Method;
 use roadstead_base::config::Timeouts;
 use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, HttpExchange, HttpRequest, HttpResponse};
 use roadstead_base::telemetry::Telemetry;
-use roadstead_loadtest::content::digest_of;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Effect, Fault, Kind};
 use roadstead_proto::configuration::upstream::UpstreamUrl;
 use roadstead_storage::testing::gate::Gate;
+use roadstead_synthetic::content::digest_of;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use crate::support::world::{OtherGateway, World, blob, eventually, manifest, read};
 

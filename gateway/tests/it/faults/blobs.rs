@@ -1,6 +1,6 @@
 //! Upstream faults during a blob download.
 
-use roadstead_loadtest::registry::{self, Auth, Effect, Fault, Kind, Redirect, TokenAuth};
+use roadstead_synthetic::registry::{self, Auth, Effect, Fault, Kind, Redirect, TokenAuth};
 
 use super::lines;
 use super::play::{ClientResult, Pull, case};

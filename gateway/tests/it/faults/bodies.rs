@@ -1,7 +1,7 @@
 //! Bodies that are interrupted, wrong or stalled. These tests cover the download protocol.
 
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{self, Effect, Fault, Kind, Redirect};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{self, Effect, Fault, Kind, Redirect};
 
 use crate::support::world::{World, blob, manifest, read};
 
@@ -43,7 +43,7 @@ async fn a_large_body_is_written_to_one_file() {
     assert_eq!(under_way.len(), 1, "{under_way:?}");
     assert!(under_way[0].starts_with(hex) && under_way[0].ends_with("#0"), "{under_way:?}");
     world.upstream().release();
-    assert_eq!(roadstead_loadtest::content::digest_of(&read(body).await.unwrap()), layer);
+    assert_eq!(roadstead_synthetic::content::digest_of(&read(body).await.unwrap()), layer);
     world.settle(layer).await;
     let mut stored = world.files();
     stored.sort();

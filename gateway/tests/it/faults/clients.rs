@@ -5,9 +5,9 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use reqwest::{Method, StatusCode};
 use roadstead_base::config::Timeouts;
-use roadstead_loadtest::content::digest_of;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Effect, Fault, Kind};
+use roadstead_synthetic::content::digest_of;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use super::play::DocumentedFault;
 use crate::support::world::{World, blob, eventually, read};

@@ -1,6 +1,6 @@
 //! Upstream faults during a manifest request.
 
-use roadstead_loadtest::registry::{Effect, Fault, Kind};
+use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use super::lines;
 use super::play::{Case, ClientResult, Pull, case};

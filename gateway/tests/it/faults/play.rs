@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use reqwest::{Method, StatusCode};
 use roadstead_base::config::Timeouts;
-use roadstead_loadtest::content::digest_of;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{self, Fault, Kind};
 use roadstead_storage::testing::faulty::FaultyStore;
+use roadstead_synthetic::content::digest_of;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{self, Fault, Kind};
 
 use crate::support::world::{StoreKind, World, blob, eventually, manifest, pause_time, read};
 

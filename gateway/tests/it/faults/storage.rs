@@ -1,8 +1,8 @@
 //! Storage faults. The client still receives the content.
 
-use roadstead_loadtest::registry::Kind;
 use roadstead_storage::testing::failing_writes::WriteFailure;
 use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
+use roadstead_synthetic::registry::Kind;
 
 use super::lines;
 use super::play::{Case, Pull, case};
@@ -33,7 +33,7 @@ lines! {
     all_disks_are_full => case("all disks are full: neither the store nor the spool accepts a byte").with_full_disk().not_stored(),
     all_disks_are_full_and_a_reset => case("all disks are full, and the connection is closed in the middle three times")
         .with_full_disk().not_stored()
-        .with_faults([roadstead_loadtest::registry::Fault::new(roadstead_loadtest::registry::Effect::Truncate { after: 2_000_000 })
+        .with_faults([roadstead_synthetic::registry::Fault::new(roadstead_synthetic::registry::Effect::Truncate { after: 2_000_000 })
             .on(Kind::BlobGet).times(3)])
         .requests([(Kind::BlobGet, 4)]).sending_at_most(100),
     an_upload_does_not_start => bucket("the bucket does not answer when the upload begins", Op::Begin, When::Always, FaultKind::Unavailable),

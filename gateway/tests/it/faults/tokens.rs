@@ -1,6 +1,8 @@
 //! Faults of the token endpoint.
 
-use roadstead_loadtest::registry::{self, Auth, Credentials, Effect, Fault, Kind, TokenAuth, TokenField, TokenRefusal};
+use roadstead_synthetic::registry::{
+    self, Auth, Credentials, Effect, Fault, Kind, TokenAuth, TokenField, TokenRefusal,
+};
 
 use super::lines;
 use super::play::{Case, ClientResult, Pull, case};

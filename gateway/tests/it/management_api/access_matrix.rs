@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use roadstead_api::endpoints::Operation;
 use roadstead_api_server::endpoints;
-use roadstead_loadtest::image::Image;
 use roadstead_proto::configuration::cleanup_policy::CleanupSettings;
 use roadstead_proto::configuration::registry::{GroupId, GroupRef, LinkId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::token::Role;
@@ -13,6 +12,7 @@ use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, CreateRegistry, UpdateRegistry};
 use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
 use super::{ManagementWorld, v4};
@@ -251,7 +251,8 @@ fn rule(provider: u64, group: u64) -> Value {
     json!({ "provider_id": provider, "claims": { "sub": "a" }, "group_id": group, "role": "reader" })
 }
 
-/// The expected status for a role of group 1, in the order of checks that the API contract defines.
+/// The expected status for a caller of group 1 with this role. The API checks the credentials first (401), then the
+/// group (404), then the role (403).
 fn expected(endpoint: &Operation, about: About, role: Option<Role>, group: u64) -> u16 {
     let Some(role) = role else { return 401 };
     let may = match about {

@@ -1,15 +1,8 @@
-//! Endpoints P: the cleanup policy of a group.
+//! The cleanup policy of a group, and its quota of entries.
 
 use std::time::Duration;
 
-use roadstead_loadtest::image::Image;
-use roadstead_proto::configuration::registry::GroupId;
-use roadstead_proto::limits;
-use roadstead_proto::metadata::command::{Command, EndCleanup};
-use roadstead_proto::metadata::outcome::{CleanupProgress, Outcome};
-use roadstead_proto::metadata::refusal::Refusal;
-use roadstead_proto::metadata::{MetaError, MetaStore as _};
-use roadstead_proto::time::Timestamp;
+use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
 use super::{ManagementWorld, Reply, is_time, v4};
@@ -118,9 +111,9 @@ async fn with_images<const N: usize>(tags: [&str; N]) -> (ManagementWorld, [Imag
     (office, images)
 }
 
-/// Waits until a run has ended, and returns the policy.
+/// Waits until a run has deleted something, and returns the policy.
 async fn after_a_run(office: &ManagementWorld) -> Value {
-    let has_run = async || is_time(&office.reader().get(POLICY).await.body["last_run_at"]);
+    let has_run = async || office.reader().get(POLICY).await.body["last_run_deleted_entries_count"] != 0;
     eventually("a cleanup has run", has_run).await;
     office.reader().get(POLICY).await.body
 }
@@ -140,11 +133,11 @@ async fn used_images_are_kept_completely_and_unused_ones_removed() {
 
     let policy = after_a_run(&office).await;
     let size = old.manifest().bytes().len() as u64 + old.blobs().map(|content| content.size()).sum::<u64>();
-    let detailed = json!({ "container": { "deleted_entries_count": 4, "deleted_size": size } });
+    let detailed = json!({ "container": { "deleted_entries_count": 3, "deleted_size": size } });
     for (name, value) in [
         ("status", json!("scheduled")),
         ("failure_message", Value::Null),
-        ("last_run_deleted_entries_count", json!(4)),
+        ("last_run_deleted_entries_count", json!(3)),
         ("last_run_deleted_size", json!(size)),
         ("last_run_detailed_metrics", detailed),
         ("last_run_at", json!("1970-02-02T00:16:40.000Z")),
@@ -152,7 +145,7 @@ async fn used_images_are_kept_completely_and_unused_ones_removed() {
     ] {
         assert_eq!(policy[name], value, "{name}");
     }
-    assert_eq!(cached(&office).await, 4);
+    assert_eq!(cached(&office).await, 5, "the tag of the old image stays");
     let told = async || {
         let records = office.admin().get("/api/v1/audit?kind=change").await.body;
         records.as_array().is_some_and(|records| {
@@ -164,7 +157,7 @@ async fn used_images_are_kept_completely_and_unused_ones_removed() {
         })
     };
     eventually("the cleanup is in the audit log", told).await;
-    assert!(office.world.counted("roadstead_cleanup_entries_total", " 4").await);
+    assert!(office.world.counted("roadstead_evicted_objects_total", " 3").await);
 
     let world = &office.world;
     world.upstream().stop().await;
@@ -197,7 +190,7 @@ async fn images_of_a_group_far_over_quota_are_served_and_not_stored() {
     office.world.limits.entries_per_group = 2;
     office.world.restart().await;
     let world = &office.world;
-    eventually("the quota was checked", async || world.counted("roadstead_cleanups_total", "done").await).await;
+    eventually("the quota was checked", async || world.counted("roadstead_groups_over_quota", " 1").await).await;
     let image = Image::builder(99).layers(&[1000]).build();
     world.upstream().push("a", "new", &image);
     assert_eq!(world.get(&manifest("a", "new")).await.digest(), image.digest());
@@ -212,48 +205,17 @@ async fn images_of_a_group_far_over_quota_are_served_and_not_stored() {
 }
 
 #[tokio::test]
-async fn another_gateway_continues_an_interrupted_cleanup() {
-    let (mut office, _) = with_images(["old"]).await;
+async fn a_pinned_image_outlives_the_age_limit_and_an_outage() {
+    let (mut office, [_, pinned]) = with_images(["old", "pinned"]).await;
+    let pin = json!({ "effect": "pin", "image": "a", "tag": "pinned", "digest": pinned.digest() });
+    assert_eq!(office.maintainer().patch("/api/v1/registries/1/rules", json!({ "add": [pin] })).await.status, 200);
     office.world.clock.advance(32 * DAY);
-    // Simulates a gateway that starts a cleanup and then dies.
-    let begun = office.world.meta.propose(Command::BeginCleanup { group: GroupId(1), keep: None }).await.unwrap();
-    assert_eq!(office.reader().get(POLICY).await.body["status"], "running");
-    office.world.clock.advance(limits::CLEANUP_SILENCE_MAX);
     office.world.restart().await;
-    assert_eq!(after_a_run(&office).await["last_run_deleted_entries_count"], 4);
-    let Outcome::Cleaned(CleanupProgress { run, .. }) = begun else { panic!("progress, and not {begun:?}") };
-    let late =
-        office.world.meta.propose(Command::DropUnused { group: GroupId(1), run, confirmed: Timestamp(u64::MAX) }).await;
-    assert_eq!(late, Err(MetaError::Refused(Refusal::LeaseLost)));
-}
 
-#[tokio::test]
-async fn only_one_gateway_runs_the_cleanup() {
-    let (office, _) = with_images(["old"]).await;
-    let world = &office.world;
-    world.clock.advance(32 * DAY);
-    let (second, third) = tokio::join!(world.gateway_named("second"), world.gateway_named("third"));
-    let done = async || {
-        let counted = [&second, &third].map(|gateway| gateway.counted("roadstead_cleanups_total", "done"));
-        futures::future::join_all(counted).await.into_iter().filter(|counted| *counted).count()
-    };
-    eventually("the cleanup has ended", async || done().await > 0).await;
-    assert_eq!(done().await, 1);
-    assert_eq!(after_a_run(&office).await["last_run_deleted_entries_count"], 4);
-}
-
-#[tokio::test]
-async fn a_failed_cleanup_is_reported() {
-    let office = ManagementWorld::open().await;
-    office.maintainer().post(POLICY, json!({ "enabled": true })).await;
-    let group = GroupId(1);
-    office.world.clock.advance(7 * DAY);
-    let begun = office.world.meta.propose(Command::BeginCleanup { group, keep: None }).await.unwrap();
-    let Outcome::Cleaned(CleanupProgress { run, .. }) = begun else { panic!("progress, and not {begun:?}") };
-    let failure = Some("the metadata is damaged".to_owned());
-    let end = EndCleanup { group, run, deleted_entries: 3, deleted_bytes: 1000, failure };
-    office.world.meta.propose(Command::EndCleanup(end)).await.unwrap();
-    let body = office.reader().get(POLICY).await.body;
-    assert_eq!((&body["status"], &body["failure_message"]), (&json!("failed"), &json!("the metadata is damaged")));
-    assert_eq!((&body["last_run_deleted_entries_count"], &body["last_run_deleted_size"]), (&json!(3), &json!(1000)));
+    assert_eq!(after_a_run(&office).await["last_run_deleted_entries_count"], 3);
+    office.world.upstream().stop().await;
+    assert_eq!(office.world.get(&manifest("a", "pinned")).await.digest(), pinned.digest());
+    for content in pinned.blobs() {
+        assert_eq!(office.world.get(&blob("a", content.digest())).await.status, 200);
+    }
 }

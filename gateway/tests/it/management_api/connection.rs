@@ -1,11 +1,11 @@
-//! Endpoints U2 and U9: testing the connection and the credentials of an upstream.
+//! The endpoints that test the connection and the credentials of an upstream.
 
 use std::time::{Duration, Instant};
 
 use roadstead_base::config::Timeouts;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{self, Auth, Credentials, Effect, Fault, Kind, TokenAuth};
 use roadstead_proto::limits;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{self, Auth, Credentials, Effect, Fault, Kind, TokenAuth};
 use roadstead_upstream::transport::connection_settings::Transport;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;

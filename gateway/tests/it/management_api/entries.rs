@@ -1,7 +1,6 @@
-//! Endpoints C1 and C2: cached entries.
+//! The endpoints for cached entries.
 
-use roadstead_loadtest::image::Image;
-use roadstead_proto::image::digest::encode_hex;
+use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
 use super::{ManagementWorld, Reply, is_time, v4};
@@ -74,23 +73,9 @@ async fn pulled_content_is_listed() {
     let tag = entries.iter().find(|entry| entry["relative_path"] == "team/app/manifests/1").unwrap();
     assert_eq!(tag["size"], image.manifest().bytes().len());
     assert_eq!(tag["content_type"], image.manifest().media_type());
-    assert_eq!(tag["file_sha1"].as_str().unwrap().len(), 40);
+    assert_eq!(tag["file_sha1"], Value::Null);
     let id = tag["id"].as_str().unwrap();
     assert!(id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)), "{id}");
-}
-
-fn sha1(bytes: &[u8]) -> Value {
-    use sha1::Digest as _;
-    encode_hex(&sha1::Sha1::digest(bytes)).into()
-}
-
-#[tokio::test]
-async fn only_a_manifest_has_a_sha1() {
-    let office = ManagementWorld::open().await;
-    let image = office.pulled("team/app", 1).await;
-    assert_eq!(office.entries("?search=/blobs/").await[0]["file_sha1"], Value::Null);
-    let manifests = office.entries("?search=/manifests/1").await;
-    assert_eq!(manifests[0]["file_sha1"], sha1(image.manifest().bytes()));
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Endpoints G2 to G4, and VU6.
+//! The endpoints for groups, and the one that creates an upstream without a registry.
 
 use serde_json::json;
 

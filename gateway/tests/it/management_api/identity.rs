@@ -1,4 +1,4 @@
-//! Endpoints I1 to I3: identity providers and claim rules. Signing in with their tokens is tested in `jobs`.
+//! The endpoints for identity providers and claim rules. Signing in with their tokens is tested in `jobs`.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! Endpoints K1 to K3, S1 and S2.
+//! The endpoints that rotate signing keys and encrypt stored secrets with a new key.
 
 use roadstead_base::secrets::encryption::{Keyring, Purpose};
 use roadstead_proto::configuration::secret::Secret;

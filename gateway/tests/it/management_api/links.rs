@@ -1,4 +1,4 @@
-//! Endpoints A1 to A3, and VR4: links between registries and upstreams.
+//! The endpoints for links between registries and upstreams.
 
 use serde_json::json;
 

@@ -21,11 +21,11 @@ mod warm_up;
 
 use http::HeaderMap;
 use reqwest::Method;
-use roadstead_loadtest::registry;
 use roadstead_proto::configuration::registry::{GroupId, GroupRef};
 use roadstead_proto::configuration::token::{Role, TokenHash};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, CreateRegistry, PutToken};
+use roadstead_synthetic::registry;
 use serde_json::{Value, json};
 
 use crate::support::world::{World, eventually};
@@ -64,7 +64,7 @@ impl ManagementWorld {
         Self::over(World::start().await).await
     }
 
-    /// The same with this upstream.
+    /// Starts a gateway for management tests whose upstream has this configuration.
     pub(crate) async fn with(config: registry::Config) -> Self {
         Self::over(World::with(vec![config], |_| {}).await).await
     }
@@ -229,7 +229,7 @@ impl Reply {
     }
 }
 
-/// Whether a value is a timestamp in the format of the API contract.
+/// Whether a value is a timestamp as the API writes it, such as `2025-01-31T12:00:00.000Z`.
 pub(crate) fn is_time(value: &Value) -> bool {
     let text = value.as_str().unwrap_or_default();
     text.len() == 24 && text.ends_with('Z') && text.as_bytes()[10] == b'T' && text.as_bytes()[19] == b'.'

@@ -1,4 +1,4 @@
-//! Endpoints R1 to R6, VR1 to VR3, and G1.
+//! The endpoints that create, read, change and delete virtual registries.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! Endpoints RU1 and RU2: which images may be pulled through an upstream.
+//! The endpoints for rules, which decide which images may be pulled through an upstream.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! Endpoints W1, and T1 to T3.
+//! The endpoints that create, list and revoke tokens, and the one that describes the caller.
 
 use std::time::Duration;
 

@@ -1,12 +1,12 @@
-//! Endpoints U1, U3 to U8, and VU1 to VU4.
+//! The endpoints that create, list, change and delete upstreams.
 
 use roadstead_base::secrets::encryption::{Keyring, Purpose};
-use roadstead_loadtest::registry;
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
 use roadstead_state::conformance::largest_upstream;
+use roadstead_synthetic::registry;
 use roadstead_upstream::transport::connection_settings::Transport;
 use serde_json::{Value, json};
 

@@ -1,16 +1,16 @@
-//! Endpoints WU1 to WU4: images that are downloaded before a client pulls them.
+//! The endpoints for warm-ups: images that are downloaded before a client pulls them.
 
 use std::time::Duration;
 
-use roadstead_loadtest::image::{Form, Image, Manifest};
-use roadstead_loadtest::index::Index;
-use roadstead_loadtest::registry::{Effect, Fault, Kind};
 use roadstead_proto::cache::object::ObjectsQuery;
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::registry::{RegionId, RegistryId, WarmUp, WarmUpRun};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 use roadstead_proto::metadata::query::Consistency;
+use roadstead_synthetic::image::{Form, Image, Manifest};
+use roadstead_synthetic::index::Index;
+use roadstead_synthetic::registry::{Effect, Fault, Kind};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;

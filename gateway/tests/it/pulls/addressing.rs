@@ -1,11 +1,11 @@
 //! The three ways to address an image: by the registry's path, without a prefix as Docker asks a mirror, and by `ns`.
 
 use reqwest::{Method, StatusCode};
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Config, Fault, Kind};
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Config, Fault, Kind};
 
 use crate::support::world::{Answer, World, blob, eventually, manifest};
 

@@ -1,8 +1,8 @@
 //! All kinds of content are served unchanged: nested indexes, attestations, signatures under tags, artifacts, SHA-512.
 
 use reqwest::StatusCode;
-use roadstead_loadtest::image::{Image, Manifest};
-use roadstead_loadtest::registry::Kind;
+use roadstead_synthetic::image::{Image, Manifest};
+use roadstead_synthetic::registry::Kind;
 
 use crate::support::world::{World, blob, manifest};
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use reqwest::StatusCode;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{self, Auth, Config, Effect, Fault, Kind, Redirect, TokenAuth};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{self, Auth, Config, Effect, Fault, Kind, Redirect, TokenAuth};
 use serde_json::Value;
 
 use crate::support::world::{World, blob, manifest};

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use reqwest::{Method, StatusCode};
-use roadstead_loadtest::image::{Image, Manifest};
-use roadstead_loadtest::registry::{Config, Effect, Fault, Kind};
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
+use roadstead_synthetic::image::{Image, Manifest};
+use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
 use serde_json::Value;
 
 use crate::support::world::{Answer, World, blob, eventually, manifest};
@@ -301,7 +301,7 @@ async fn referrers_of_a_lower_upstream_do_not_hide_those_of_a_higher_one() {
     let listed = world.get(&format!("a/referrers/{}", image.digest())).await;
     assert_eq!(digests_of(&listed), [signature.digest()]);
     assert_eq!(&world.get(&manifest("a", signature.digest())).await.body, signature.manifest().bytes());
-    // The same for a blob that only a manifest of the second upstream refers to.
+    // Content from the first upstream is also served for a blob that only a manifest of the second upstream refers to.
     let naming = Image::builder(51).layers(&[900]).build();
     let having = Image::builder(51).layers(&[900]).build();
     world.upstreams[1].push("b", "named", naming.manifest());

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Config, Fault};
 use roadstead_proto::cache::entry::TagKey;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::query::Consistency;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Config, Fault};
 use serde_json::{Value, json};
 
 use crate::management_api::{ManagementWorld, of_group, v4};
@@ -162,7 +162,9 @@ async fn in_an_outage_one_word_is_the_official_image_only_if_it_was_before() {
 
     office.world.restart().await;
     office.world.clock.advance(Duration::from_secs(60));
-    office.world.upstreams.iter().for_each(|upstream| upstream.set_faults([Fault::status(503, "UNAVAILABLE")]));
+    for upstream in office.world.upstreams.iter() {
+        upstream.set_faults([Fault::status(503, "UNAVAILABLE")]);
+    }
     assert_eq!(pull(&office, "all/mysql").await.digest(), official);
     assert_eq!(get(&office, &format!("/v2/all/mysql/manifests/{official}")).await.digest(), official);
     assert_eq!(pull(&office, "all/redis").await.status, 502);

@@ -3,10 +3,10 @@
 use std::io::ErrorKind;
 
 use reqwest::{Method, StatusCode};
-use roadstead_loadtest::content::digest_of;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::index::Index;
-use roadstead_loadtest::registry::{Config, Effect, Fault, Kind, Redirect};
+use roadstead_synthetic::content::digest_of;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::index::Index;
+use roadstead_synthetic::registry::{Config, Effect, Fault, Kind, Redirect};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 

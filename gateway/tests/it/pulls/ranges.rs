@@ -1,8 +1,8 @@
 //! Ranges of manifests, and of blobs whose download states no size.
 
 use reqwest::{Method, StatusCode};
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Effect, Fault, Kind};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use crate::support::world::{World, blob, manifest};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use reqwest::{Method, StatusCode};
 use roadstead_base::config::Redirects;
-use roadstead_loadtest::image::Image;
+use roadstead_synthetic::image::Image;
 
 use crate::support::world::{World, blob, manifest};
 

@@ -2,12 +2,12 @@
 
 use futures::StreamExt as _;
 use reqwest::{Method, StatusCode};
-use roadstead_loadtest::image::{Form, Image};
-use roadstead_loadtest::index::Index;
-use roadstead_loadtest::registry::{Config, Effect, Fault, Kind, Redirect};
 use roadstead_storage::ChecksumKeys;
 use roadstead_storage::blob::{BlobStore as _, PutBody};
 use roadstead_storage::object::{ObjectTier, Options};
+use roadstead_synthetic::image::{Form, Image};
+use roadstead_synthetic::index::Index;
+use roadstead_synthetic::registry::{Config, Effect, Fault, Kind, Redirect};
 
 use crate::management_api::ManagementWorld;
 use crate::support::world::{World, blob, eventually, manifest, read};

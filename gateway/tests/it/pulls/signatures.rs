@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use reqwest::StatusCode;
 use roadstead_api::iso8601;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::index::Index;
-use roadstead_loadtest::registry::{Config, Effect, Fault, Kind};
 use roadstead_proto::configuration::rule::Rules;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::index::Index;
+use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
 use serde_json::{Value, json};
 
 use crate::management_api::ManagementWorld;

@@ -1,9 +1,9 @@
 //! Clients that do not read their answers take nothing from the others.
 
-use roadstead_loadtest::content::digest_of;
-use roadstead_loadtest::image::{Image, Manifest};
-use roadstead_loadtest::registry::Kind;
 use roadstead_proto::image::media_type::OCI_INDEX;
+use roadstead_synthetic::content::digest_of;
+use roadstead_synthetic::image::{Image, Manifest};
+use roadstead_synthetic::registry::Kind;
 
 use crate::support::world::{World, blob, eventually, manifest, read};
 

@@ -1,11 +1,11 @@
 //! A tag answers with the newest digest that has been known for long enough.
 
-use roadstead_loadtest::image::{Form, Image};
-use roadstead_loadtest::index::Index;
-use roadstead_loadtest::registry::Fault;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
+use roadstead_synthetic::image::{Form, Image};
+use roadstead_synthetic::index::Index;
+use roadstead_synthetic::registry::Fault;
 use serde_json::json;
 
 use super::{DAY, SHOP, image};

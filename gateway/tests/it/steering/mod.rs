@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use reqwest::Method;
 use roadstead_api::Rule;
-use roadstead_loadtest::index::Index;
 use roadstead_proto::cache::object::EvictObjects;
 use roadstead_proto::configuration::registry::{RegionId, RegistryId, UpstreamId};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 use roadstead_proto::metadata::query::{Consistency, ContentQuery};
+use roadstead_synthetic::index::Index;
 use serde_json::{Value, json};
 
 use crate::management_api::ManagementWorld;
@@ -127,13 +127,12 @@ impl ManagementWorld {
             region: RegionId::default_region(),
             live_bytes: 0,
             protected: Vec::new(),
-            selected: Vec::new(),
             forget_protected: true,
             divided_bytes: 0,
         };
         for forget_protected in [true, false] {
             let eviction = EvictObjects { forget_protected, ..eviction.clone() };
-            roadstead_cache::upkeep::store_space::evict(&*self.world.meta, &eviction).await.unwrap();
+            roadstead_upkeep::store_space::evict(&*self.world.meta, Command::EvictObjects(eviction)).await.unwrap();
         }
     }
 

@@ -1,8 +1,8 @@
 //! The history of a tag, and pins.
 
 use futures::StreamExt as _;
-use roadstead_loadtest::index::Index;
-use roadstead_loadtest::registry::Fault;
+use roadstead_synthetic::index::Index;
+use roadstead_synthetic::registry::Fault;
 use serde_json::json;
 
 use super::{DAY, RULES, SHOP, image};

@@ -1,10 +1,10 @@
 //! A rule answers a name with another image.
 
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Config, Fault};
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::day::Day;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Config, Fault};
 use serde_json::{Value, json};
 
 use super::{DATA, RULES, SHOP, image, rule};

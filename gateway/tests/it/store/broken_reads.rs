@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use roadstead_loadtest::content::digest_of;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Effect, Fault, Kind};
 use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
+use roadstead_synthetic::content::digest_of;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use crate::support::lease_connection::LeaseConnection;
 use crate::support::world::{StoreKind, World, blob, eventually, manifest, read};

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use roadstead_loadtest::image::Image;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
 use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
+use roadstead_synthetic::image::Image;
 
 use crate::support::world::{StoreKind, World, blob, eventually, pause_time};
 

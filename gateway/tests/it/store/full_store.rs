@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Effect, Fault, Kind};
 use roadstead_proto::cache::object::StorageQuery;
 use roadstead_proto::configuration::registry::RegionId;
 use roadstead_proto::configuration::upstream::UpstreamSettings;
@@ -12,6 +10,8 @@ use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, CreateRegistry};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::Consistency;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use crate::prefetch::{pull_manifest, pushed, settle_all};
 use crate::support::world::{World, blob, eventually, manifest, pause_time};

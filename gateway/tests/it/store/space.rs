@@ -6,8 +6,6 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use roadstead_base::config::StorageLimit;
 use roadstead_base::telemetry::Telemetry;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::Kind;
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::cache::object::{EvictObjects, StorageQuery};
 use roadstead_proto::configuration::registry::{LinkId, RegionId, UpstreamId};
@@ -18,6 +16,8 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
 use roadstead_storage::testing::sample::Sample;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::Kind;
 
 use crate::support::world::{StoreKind, World, blob, eventually, manifest, pause_time};
 
@@ -200,11 +200,10 @@ async fn images_that_are_no_longer_protected_are_evicted_after_a_restart() {
         region: RegionId::default_region(),
         live_bytes: 0,
         protected: world.storage.protected_images.clone(),
-        selected: Vec::new(),
         forget_protected: false,
         divided_bytes: 0,
     };
-    roadstead_cache::upkeep::store_space::evict(&*world.meta, &eviction).await.unwrap();
+    roadstead_upkeep::store_space::evict(&*world.meta, Command::EvictObjects(eviction)).await.unwrap();
     assert!(live_bytes().await > 3_700_000);
     world.storage.protected_images.clear();
     world.restart().await;
@@ -225,13 +224,13 @@ async fn warm_pulls_read_no_metadata_while_other_images_are_evicted() {
     world.restart().await;
     world.pull_from("r0", "x", &base).await;
     let reads = world.meta.reads_for_pulls();
-    for image in &images {
+    let query = StorageQuery { region: RegionId::default_region(), after: Revision(0) };
+    for _ in &images {
         let stored = world.stored().len();
         let eviction = EvictObjects {
             region: RegionId::default_region(),
-            live_bytes: 0,
-            protected: Vec::new(),
-            selected: vec![image.digest().parse().unwrap()],
+            live_bytes: world.meta.storage(&query, Consistency::Local).await.unwrap().usage.live_bytes - 1,
+            protected: vec!["r0".parse().unwrap()],
             forget_protected: false,
             divided_bytes: 0,
         };
@@ -259,7 +258,6 @@ async fn an_image_that_is_pulled_again_keeps_the_layer_that_it_shares() {
         region: RegionId::default_region(),
         live_bytes: 0,
         protected: vec!["group default b".parse().unwrap()],
-        selected: vec![first.digest().parse().unwrap()],
         forget_protected: false,
         divided_bytes: 0,
     };
@@ -306,7 +304,7 @@ async fn nothing_is_stored_in_the_bucket_of_another_cluster() {
 async fn the_unfinished_upload_of_a_dead_gateway_is_aborted() {
     let bucket = FaultyStore::in_memory_bucket();
     let config = roadstead_storage::config::Config::local("unused");
-    let store = bucket.stack(&config, &Telemetry::new().unwrap().meter()).await;
+    let store = bucket.stack(&config, &Telemetry::new().unwrap().meter()).await.store;
     Sample::new(3 << 20, 1).put_until_killed(store).await;
     assert_eq!(bucket.running_uploads(), 1);
     let mut world = World::start().await;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use http::HeaderMap;
 use reqwest::{Method, StatusCode};
-use roadstead_loadtest::content::digest_of;
+use roadstead_synthetic::content::digest_of;
 
 use crate::support::world::World;
 
@@ -60,7 +60,7 @@ impl World {
         self.request_url(method, &self.url(path), headers).await
     }
 
-    /// The same with a whole URL.
+    /// Sends a request to an absolute URL, and reads the whole response.
     pub(crate) async fn request_url(&self, method: Method, url: &str, headers: &[(&str, &str)]) -> Answer {
         Answer::of(self.send(method, url, headers).await.unwrap()).await
     }

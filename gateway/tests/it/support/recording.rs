@@ -35,7 +35,7 @@ impl World {
         self.tag_recorded_at(UpstreamId(1), repository, tag).await;
     }
 
-    /// The same for any upstream.
+    /// Waits until the latest answer of this upstream about a tag is recorded.
     pub(crate) async fn tag_recorded_at(&self, upstream: UpstreamId, repository: &str, tag: &str) {
         let repository = repository.parse().unwrap();
         let tag = tag.parse().unwrap();

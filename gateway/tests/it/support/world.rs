@@ -14,7 +14,6 @@ use roadstead_base::http_exchange::HttpExchange;
 use roadstead_base::secrets::encryption::Keyring;
 use roadstead_base::telemetry::Telemetry;
 use roadstead_gateway::{Components, Gateway};
-use roadstead_loadtest::registry::{self, Upstream};
 use roadstead_proto::cache::lease::GatewayId;
 use roadstead_proto::clock::ManualClock;
 use roadstead_proto::configuration::Configuration;
@@ -33,6 +32,7 @@ use roadstead_storage::testing::failing_writes::{FailingWrites, WriteFailure};
 use roadstead_storage::testing::faulty::FaultyStore;
 use roadstead_storage::testing::sample::checksum_keys;
 use roadstead_storage::testing::signing::SigningStore;
+use roadstead_synthetic::registry::{self, Upstream};
 use roadstead_upstream::ReqwestExchange;
 use roadstead_upstream::transport::connection_settings::Transport;
 use roadstead_upstream::transport::private_addresses::{NameResolver, NetworkPolicy, SystemNames};
@@ -80,6 +80,7 @@ pub(crate) struct World {
     store: Option<Arc<dyn BlobStore>>,
     /// Separate from the store, and without faults.
     pub(crate) segments: Option<Segments>,
+    disk: Option<Arc<roadstead_storage::disk_tier::DiskTier>>,
     cluster_objects: Option<roadstead_storage::object::ClusterObjects>,
     min_free_bytes: u64,
     pub(crate) storage: SpaceSettings,
@@ -99,7 +100,7 @@ pub(crate) enum StoreKind {
     FailingWrites(WriteFailure),
     /// An object store with injected faults.
     Bucket(Arc<FaultyStore>),
-    /// The same with a disk tier in the folder `cache`.
+    /// An object store with injected faults, and a disk tier in the folder `cache`.
     BucketAndDisk(Arc<FaultyStore>),
 }
 
@@ -116,7 +117,7 @@ impl World {
         Self::with(vec![registry::Config::default()], |_| {}).await
     }
 
-    /// The same with an object store that may take `bytes`.
+    /// Starts a gateway with one upstream, whose object store may hold at most `bytes`.
     pub(crate) async fn with_budget(bytes: u64) -> Self {
         let mut world = Self::start().await;
         world.storage.limit = StorageLimit::Budget(bytes);
@@ -162,6 +163,7 @@ impl World {
             as_hub: false,
             store: None,
             segments: None,
+            disk: None,
             cluster_objects: None,
             min_free_bytes: 0,
             storage: SpaceSettings::default(),
@@ -193,14 +195,14 @@ impl World {
         world.bootstrapped().await
     }
 
-    /// The same, but pulls require a token.
+    /// Starts a gateway with one upstream. Pulls require a token.
     pub(crate) async fn closed() -> Self {
         let mut world = Self::prepare(vec![registry::Config::default()]).await;
         world.anonymous = false;
         world.bootstrapped().await
     }
 
-    /// The same with these timeouts for upstreams and idle clients.
+    /// Restarts the gateway with these timeouts for upstreams and idle clients.
     pub(crate) async fn with_timeouts(mut self, timeouts: Timeouts, idle: Duration) -> Self {
         self.timeouts = timeouts;
         self.transport.idle_timeout = idle;
@@ -208,28 +210,28 @@ impl World {
         self
     }
 
-    /// The same with this resolver for the names of upstreams.
+    /// Restarts the gateway with this resolver for the host names of upstreams.
     pub(crate) async fn resolving(mut self, names: Arc<dyn NameResolver>) -> Self {
         self.names = names;
         self.restart().await;
         self
     }
 
-    /// The same with these secret keys.
+    /// Restarts the gateway with these secret keys.
     pub(crate) async fn with_keys(mut self, keys: &str) -> Self {
         self.keys = keys.to_owned();
         self.restart().await;
         self
     }
 
-    /// The same over another store.
+    /// Restarts the gateway with another kind of blob store.
     pub(crate) async fn with_store(mut self, store_kind: StoreKind) -> Self {
         self.store_kind = store_kind;
         self.restart().await;
         self
     }
 
-    /// The same on a full disk.
+    /// Restarts the gateway so that it regards its disk as full.
     pub(crate) async fn with_full_disk(mut self) -> Self {
         self.min_free_bytes = u64::MAX;
         self.restart().await;
@@ -310,9 +312,11 @@ impl World {
             StoreKind::FailingWrites(failure) => FailingWrites::new(directory().await, *failure),
             StoreKind::BucketAndDisk(bucket) => {
                 storage.disk = Some(DiskConfig { path: self.folder.path().join("cache"), max_bytes: None });
-                bucket.stack(&storage, &telemetry.meter()).await
+                let opened = bucket.stack(&storage, &telemetry.meter()).await;
+                self.disk = opened.disk;
+                opened.store
             }
-            StoreKind::Bucket(bucket) => bucket.stack(&storage, &telemetry.meter()).await,
+            StoreKind::Bucket(bucket) => bucket.stack(&storage, &telemetry.meter()).await.store,
         });
         let (config, components) = self.parts("test", telemetry);
         self.running = Some(launch(config, components).await);
@@ -329,14 +333,14 @@ impl World {
         OtherGateway::start(name, config, components).await
     }
 
-    /// The same, with a connection to the leases that the test controls.
+    /// Starts another gateway in the same cluster, whose connection to the leases the test controls.
     pub(crate) async fn gateway_over(&self, line: &Arc<LeaseConnection>, name: &str) -> OtherGateway {
         let (config, mut components) = self.parts(name, Telemetry::new().unwrap());
         components.leases = Arc::clone(line) as Arc<_>;
         OtherGateway::start(name, config, components).await
     }
 
-    /// The same, but peers cannot reach it: it announces an address without a listener.
+    /// Starts another gateway that its peers cannot reach: it announces an address without a listener.
     pub(crate) async fn unreachable_gateway(&self, name: &str) -> OtherGateway {
         let (mut config, components) = self.parts(name, Telemetry::new().unwrap());
         let unused = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
@@ -375,6 +379,7 @@ impl World {
             meta: Arc::clone(&self.meta) as Arc<_>,
             leases: Arc::clone(&self.meta) as Arc<_>,
             store,
+            disk: self.disk.clone(),
             segments,
             cluster_objects: self.cluster_objects.clone().unwrap(),
             regions: HashMap::new(),
@@ -423,7 +428,7 @@ impl World {
         self.start_gateway().await;
     }
 
-    /// The same with these redirect settings, over a store with presigned URLs.
+    /// Restarts the gateway with these redirect settings, over a store with presigned URLs.
     pub(crate) async fn redirecting(mut self, redirects: Option<Redirects>) -> Self {
         self.redirects = redirects;
         self.store_kind = StoreKind::Signing;
@@ -431,21 +436,21 @@ impl World {
         self
     }
 
-    /// The same with trusted proxies in these networks.
+    /// Restarts the gateway with trusted proxies in these networks.
     pub(crate) async fn behind(mut self, proxies: &[&str]) -> Self {
         self.trusted_proxies = proxies.iter().map(|network| network.parse().unwrap()).collect();
         self.restart().await;
         self
     }
 
-    /// The same with this many parallel prefetches.
+    /// Restarts the gateway with this many parallel prefetches.
     pub(crate) async fn prefetching(mut self, at_once: usize) -> Self {
         self.prefetch = NonZeroUsize::new(at_once).map(|at_once| Prefetch { at_once });
         self.restart().await;
         self
     }
 
-    /// The same over a store without presigned URLs.
+    /// Restarts the gateway over a store without presigned URLs.
     pub(crate) async fn unsigned(mut self) -> Self {
         self.store_kind = StoreKind::Directory;
         self.restart().await;
@@ -581,7 +586,7 @@ impl OtherGateway {
         self.runtime.take().unwrap().shutdown_background();
     }
 
-    /// The same, and ends its session in the metadata.
+    /// Kills the gateway, and ends its session in the metadata.
     pub(crate) async fn kill_and_end_session(self, world: &World) {
         let name = self.name.clone();
         self.kill();

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use roadstead_base::config::Timeouts;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Config, Effect, Fault, Kind};
 use roadstead_proto::limits;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
 
 use crate::support::world::{World, blob, eventually, manifest, pause_time, read};
 
@@ -240,7 +240,7 @@ async fn a_running_download_continues_while_the_circuit_breaker_is_open() {
     // The connection of the running download breaks, and the gateway requests the rest.
     world.upstream().stop().await;
     world.upstream().resume().await.unwrap();
-    assert_eq!(roadstead_loadtest::content::digest_of(&read(body).await.unwrap()), running);
+    assert_eq!(roadstead_synthetic::content::digest_of(&read(body).await.unwrap()), running);
     world.upstream().set_faults([]);
     let open = async || world.get(&blob("a", refused)).await.status.as_u16() == 200;
     eventually("the circuit breaker has closed", open).await;

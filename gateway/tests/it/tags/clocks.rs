@@ -5,13 +5,13 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, HttpExchange, HttpRequest, HttpResponse};
-use roadstead_loadtest::image::Image;
 use roadstead_proto::clock::ManualClock;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::UpstreamUrl;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::time::Timestamp;
+use roadstead_synthetic::image::Image;
 use serde_json::json;
 
 use crate::management_api::{ManagementWorld, is_time, v4};

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::index::Index;
-use roadstead_loadtest::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth};
 use roadstead_proto::cache::entry::TagKey;
 use roadstead_proto::configuration::registry::{GroupId, GroupRef, LinkId, RegistryId, UpstreamId};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, CreateRegistry};
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_storage::testing::faulty::FaultyStore;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::index::Index;
+use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth};
 use serde_json::json;
 
 use crate::management_api::{ManagementWorld, v4};

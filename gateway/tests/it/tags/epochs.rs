@@ -1,7 +1,5 @@
 //! Results that a purge or a change of the upstream invalidated in the meantime are dropped.
 
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{self, Effect, Fault, Kind};
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
 use roadstead_proto::configuration::upstream::UpstreamSettings;
@@ -9,6 +7,8 @@ use roadstead_proto::image::name::Reference;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::{Consistency, ContentQuery};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{self, Effect, Fault, Kind};
 
 use crate::support::world::{Answer, World, blob, eventually, manifest};
 

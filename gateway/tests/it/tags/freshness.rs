@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use roadstead_base::config::Timeouts;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::index::Index;
-use roadstead_loadtest::registry::{self, Effect, Fault, Kind};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::OnNotFound;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::index::Index;
+use roadstead_synthetic::registry::{self, Effect, Fault, Kind};
 
 use crate::support::world::{World, blob, eventually, manifest, pause_time};
 

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use reqwest::Method;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Config, Effect, Fault, Kind};
 use roadstead_proto::configuration::upstream::OnNotFound;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
 
 use crate::support::world::{World, eventually, manifest};
 

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{self, Fault, Kind};
 use roadstead_proto::cache::entry::{EntryRef, TagKey};
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::registry::{GroupId, GroupRef, RegistryId, UpstreamId};
@@ -13,6 +11,8 @@ use roadstead_proto::image::name::Reference;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, CreateRegistry};
 use roadstead_proto::metadata::query::{Consistency, EntryQuery};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{self, Fault, Kind};
 
 use crate::support::world::{World, blob, eventually, manifest};
 

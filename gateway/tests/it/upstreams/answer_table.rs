@@ -1,8 +1,8 @@
 //! Compares the table "What an answer means" in the operator's page with what a gateway does.
 
 use reqwest::Method;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::Config;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::Config;
 
 use crate::support::front::Reply::{
     self, AskForPassword, AskForToken, Code, Disconnect, Issue, Page, Pass, Redirect, Silence, Text,

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Auth, Config, Credentials};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Auth, Config, Credentials};
 use serde_json::json;
 
 use crate::management_api::{ManagementWorld, Reply, of_group, v4};

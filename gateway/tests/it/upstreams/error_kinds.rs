@@ -6,9 +6,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use reqwest::{Method, StatusCode};
 use roadstead_base::config::Timeouts;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth, TokenRefusal};
 use roadstead_proto::configuration::upstream::OnError;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth, TokenRefusal};
 
 use crate::support::world::{Answer, World, blob, eventually, manifest, pause_time};
 

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use reqwest::Method;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{self, Auth, Fault, Kind, TokenAuth};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{self, Auth, Fault, Kind, TokenAuth};
 use roadstead_upstream::transport::connection_settings::Transport;
 use roadstead_upstream::transport::private_addresses::{NameResolver, NetworkPolicy};
 use serde_json::json;

@@ -2,12 +2,12 @@
 
 use roadstead_base::config::AnonymousPull;
 use roadstead_base::telemetry::Telemetry;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Config, Fault, Kind};
 use roadstead_proto::configuration::registry::{GroupRef, RegistryId, UpstreamId};
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, CreateRegistry};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Config, Fault, Kind};
 
 use crate::support::world::{OtherGateway, World, blob, eventually, manifest};
 

@@ -1,8 +1,8 @@
 //! Registries as they are: requests that only save work decide nothing, and an odd answer fails only its request.
 
 use reqwest::StatusCode;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Auth, Config, Credentials, Effect, Fault, Kind, Profile, TokenAuth};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, Profile, TokenAuth};
 use serde_json::json;
 
 use crate::management_api::ManagementWorld;
@@ -12,6 +12,12 @@ use crate::support::world::{World, blob, manifest};
 
 fn image(seed: u64) -> Image {
     Image::builder(seed).layers(&[200_000]).build()
+}
+
+/// The `GET`s of blobs without `Range`. The gateway sends that header with no other request.
+fn whole_downloads(world: &World) -> u64 {
+    let counters = world.upstream().counters();
+    counters.of(Kind::BlobGet) - counters.ranged()
 }
 
 async fn signed_in(config: Config) -> World {
@@ -73,14 +79,11 @@ async fn heads_of_a_layer_without_a_stated_length_share_its_one_download() {
     world
         .upstream()
         .set_faults([Fault::new(Effect::Chunked).on(Kind::BlobHead), Fault::new(Effect::Chunked).on(Kind::BlobGet)]);
-    world.upstream().start_request_log();
     for _ in 0..3 {
         assert_eq!(world.head(&blob("a", layer)).await.status, StatusCode::OK);
     }
     assert_eq!(world.get(&blob("a", layer)).await.digest(), layer);
-    let requests = world.upstream().request_log();
-    let downloads = requests.iter().filter(|request| request.kind == Kind::BlobGet && request.range.is_none());
-    assert_eq!(downloads.count(), 1);
+    assert_eq!(whole_downloads(&world), 1);
 }
 
 #[tokio::test]
@@ -129,14 +132,11 @@ async fn repositories_that_no_probe_confirms_download_a_layer_once_each() {
         Fault::new(Effect::Chunked),
         hangs,
     ]);
-    world.upstream().start_request_log();
     let mut pulls = Vec::new();
     for name in ["one", "two", "one", "two"] {
         pulls.push(world.begin(&blob(name, layer)).await);
     }
-    let requests = world.upstream().request_log();
-    let downloads = requests.iter().filter(|request| request.kind == Kind::BlobGet && request.range.is_none());
-    assert_eq!(downloads.count(), 2);
+    assert_eq!(whole_downloads(&world), 2);
 }
 
 #[tokio::test]

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use reqwest::Method;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Auth, Config, Credentials, Effect, Fault, Kind};
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::token::{Role, TokenHash};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, PutToken};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind};
 
 use crate::support::front::{Front, Reply, Script, To};
 use crate::support::world::{OtherGateway, World, eventually, manifest, pause_time};

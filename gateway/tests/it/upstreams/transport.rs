@@ -6,15 +6,15 @@ use std::time::Duration;
 use futures::future::join_all;
 use http::{HeaderMap, Method};
 use roadstead_base::http_exchange::{ExchangeError, HttpExchange as _, HttpRequest};
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{
-    self, Auth, Authority, Effect, Fault, Kind, Protocol, Redirect, Signed, Tls, TokenAuth, Upstream,
-};
 use roadstead_proto::configuration::registry::{GroupId, RegistryId};
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, CreateRegistry};
 use roadstead_proto::metadata::query::Consistency;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{
+    self, Auth, Authority, Effect, Fault, Kind, Protocol, Redirect, Signed, Tls, TokenAuth, Upstream,
+};
 use roadstead_upstream::ReqwestExchange;
 use roadstead_upstream::transport::connection_settings::{
     Certificates, ClientIdentity, ConnectionSettings, HttpVersion, OriginConnection, Transport,
@@ -44,7 +44,7 @@ fn only_for(upstream: &Upstream, settings: ConnectionSettings) -> Transport {
     Transport { connections: vec![OriginConnection { host, settings, groups: vec![GroupId(1)] }], ..to_loopback() }
 }
 
-/// The same, with an authority that is trusted for all upstreams.
+/// Connection settings for the registry of one upstream, and an authority that is trusted for all upstreams.
 fn among_trusted(authority: &Authority, upstream: &Upstream, settings: ConnectionSettings) -> Transport {
     Transport { authorities: trusting(authority), ..only_for(upstream, settings) }
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use reqwest::Method;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{self, Auth, Credentials, Effect, Fault, Kind};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{self, Auth, Credentials, Effect, Fault, Kind};
 
 use crate::support::world::{World, manifest};
 

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use reqwest::{Method, StatusCode};
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth};
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::token::{Role, TokenHash};
 use roadstead_proto::configuration::upstream::OnError;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, PutToken};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth};
 
 use crate::support::world::{World, blob, eventually, manifest};
 
@@ -162,7 +162,9 @@ async fn an_expired_password_does_not_mean_not_found() {
 async fn a_refused_layer_is_not_taken_from_the_next_upstream_on_a_retry() {
     let world = world(Config::default(), "right").await;
     let image = Image::builder(1).layers(&[100]).build();
-    world.upstreams.iter().for_each(|upstream| upstream.push("a", "x", &image));
+    for upstream in world.upstreams.iter() {
+        upstream.push("a", "x", &image);
+    }
     world.upstream().set_faults([Fault::status(451, "DENIED").on(Kind::BlobGet)]);
     for _ in 0..3 {
         assert_eq!(world.get(&blob("a", image.layers()[0].digest())).await.status, StatusCode::FORBIDDEN);

@@ -1,10 +1,12 @@
-//! Bars of shares, and the strip of 24 hours. They are SVG, because the content security policy forbids the attribute `style`.
+//! Bars that show proportions, and a strip that shows an upstream's failed requests of the last 24 hours. They are SVG,
+//! because the content security policy forbids the attribute `style`.
 
 use askama::Template;
 
 use crate::format::share;
 
-/// Shares of a whole, side by side. The numbers stand beside it, so assistive technology skips it.
+/// A bar that shows parts of a whole side by side. It is hidden from screen readers, because the page shows the numbers
+/// next to it.
 #[derive(Template)]
 #[template(
     ext = "html",
@@ -18,7 +20,7 @@ pub struct Bar {
 }
 
 impl Bar {
-    /// Parts of a total, each with a fill class such as `f-accent`.
+    /// A bar that shows `parts` as shares of `total`. Each part is a value and a CSS fill class such as `f-accent`.
     pub fn of_total(total: u64, parts: &[(u64, &'static str)]) -> Self {
         let mut start = 0.0;
         let parts = parts.iter().map(|&(part, class)| {
@@ -29,13 +31,14 @@ impl Bar {
         Self { has_track: true, parts: parts.collect() }
     }
 
-    /// Compares a row with the largest one.
+    /// A bar for a table row, whose length is `value` relative to the largest value in the table.
     pub fn compared(value: u64, largest: u64) -> Self {
         Self { has_track: false, ..Self::of_total(largest, &[(value, "f-accent")]) }
     }
 }
 
-/// The last 48 half hours. Only faults have a colour.
+/// A timeline of the last 24 hours in 48 half hours. Only half hours in which requests to an upstream failed are
+/// coloured.
 #[derive(Default, Template)]
 #[template(
     ext = "html",
@@ -45,7 +48,7 @@ impl Bar {
         </svg>"#
 )]
 pub struct Strip {
-    /// The half hour, from 0 for the oldest, and its fill class.
+    /// For each half hour with failed upstream requests: its index (0 is the oldest) and its CSS fill class.
     pub faults: Vec<(u64, &'static str)>,
 }
 

@@ -8,17 +8,17 @@ use askama::Template;
 
 const TOP: f64 = 20.0;
 const BOTTOM: f64 = 22.0;
-/// Labels on the time axis. Phones show every second one.
+/// The number of labels that the time axis aims for. Phones show every second label.
 const TIME_LABELS: usize = 7;
 
-/// An area, drawn over those before it.
+/// One data series, drawn as an area on top of the preceding series.
 pub struct Series {
     pub name: &'static str,
-    /// A class such as `f-accent-soft`.
+    /// The CSS class that colours the area, such as `f-accent-soft`.
     pub fill: &'static str,
-    /// A class such as `l-accent`, or empty for no line.
+    /// The CSS class of the line along the top of the area, such as `l-accent`. Empty for no line.
     pub line: &'static str,
-    /// One for each time.
+    /// One value for each entry of the chart's `times`.
     pub values: Vec<f64>,
 }
 
@@ -27,13 +27,13 @@ pub struct Series {
 #[template(path = "components/chart.html")]
 pub struct Chart {
     pub title: String,
-    /// The message of the chart with its numbers, for screen readers.
+    /// A sentence that summarises the chart with its numbers, for screen readers.
     pub summary: String,
     pub height: f64,
-    /// For each value: the time on the axis, and the time under the pointer.
+    /// For each data point: its label on the time axis, and its time in the tooltip.
     pub times: Vec<(String, String)>,
     pub series: Vec<Series>,
-    /// Writes a value with its unit.
+    /// Formats a value of the chart as text with its unit.
     pub unit: fn(f64) -> String,
 }
 
@@ -48,7 +48,7 @@ impl Chart {
         self.series.iter().flat_map(|series| &series.values).copied().fold(2.0, f64::max)
     }
 
-    /// The height and the label of both grid lines.
+    /// The vertical position and the label of each of the two horizontal grid lines.
     fn grid(&self) -> Vec<(String, String)> {
         let largest = self.largest();
         let step = grid_step(largest);
@@ -68,7 +68,8 @@ impl Chart {
         path
     }
 
-    /// The position in per cent and the text of each label. A text is shown where it begins.
+    /// The position in per cent and the text of each label on the time axis. If consecutive data points have the same
+    /// label, only the first one shows it.
     fn time_labels(&self) -> Vec<(f64, &str)> {
         let last = self.times.len().saturating_sub(1).max(1) as f64;
         let begins = |index: &usize| *index == 0 || self.times[*index].0 != self.times[index - 1].0;
@@ -82,7 +83,7 @@ impl Chart {
         labels
     }
 
-    /// What `page.js` shows under the pointer: a line for each time.
+    /// The tooltip texts for `page.js`: one line for each data point, with its time and values separated by `|`.
     fn readouts(&self) -> String {
         let line = |(index, (_, time)): (usize, &(String, String))| {
             let values = self.series.iter().filter_map(|series| series.values.get(index));
@@ -92,7 +93,7 @@ impl Chart {
     }
 }
 
-/// The largest round number of which two fit below `largest`.
+/// The distance between grid lines: the largest round number that is at most half of `largest`.
 fn grid_step(largest: f64) -> f64 {
     let magnitude = 10_f64.powf((largest / 2.0).log10().floor());
     (largest / 2.0 / magnitude).floor() * magnitude

@@ -6,7 +6,8 @@ use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format::sentence;
 
-/// The values of a form, and why they were refused. Fields have the names of the API, so that its errors find them.
+/// The values of a form, and the error if they were refused. Fields are named like the API's parameters, so that an API
+/// error can be shown at its field.
 #[derive(Default)]
 pub struct Form {
     pub values: Fields,
@@ -18,7 +19,8 @@ impl Form {
         Self { values, error: None }
     }
 
-    /// The form as it was sent, to be corrected or sent again. Errors that another attempt cannot mend are passed on.
+    /// The submitted form with its error, so that the visitor can correct it. 401, 403 and 404 are returned as errors
+    /// instead, because other values would not fix them.
     pub fn refused(values: &Fields, error: PageError) -> Result<Self> {
         match error.status.as_u16() {
             401 | 403 | 404 => Err(error),
@@ -30,7 +32,7 @@ impl Form {
         self.error.as_ref().and_then(|error| error.field.as_deref()).is_some_and(|field| names.contains(&field))
     }
 
-    /// The error, for the top of the form.
+    /// The alert box that shows the form's error above its fields.
     pub fn alert(&self) -> Alert<'_> {
         Alert(self.error.as_ref())
     }
@@ -43,7 +45,8 @@ impl Form {
         self.field(Control::Input("number"), name, label)
     }
 
-    /// A user name, or with the name `password` a masked text. Unlike an `<input>`, it keeps the line breaks of a pasted key.
+    /// A field for a user name, or a masked field if `name` is `password`. Unlike an `<input>`, it keeps the line
+    /// breaks of a pasted key.
     pub fn credential<'a>(&'a self, name: &'a str, label: &'a str) -> Field<'a> {
         self.field(Control::Credential, name, label)
     }
@@ -52,12 +55,12 @@ impl Form {
         self.field(Control::Lines, name, label)
     }
 
-    /// Checked if its value is `true`.
+    /// A checkbox. It is checked if the field's value is `true`.
     pub fn checkbox<'a>(&'a self, name: &'a str, label: &'a str) -> Field<'a> {
         self.field(Control::Checkbox, name, label)
     }
 
-    /// Each option is a value and its label.
+    /// A drop-down list. Each option is a value and its label.
     pub fn select<'a>(
         &'a self,
         name: &'a str,

@@ -1,6 +1,7 @@
-//! Parts that several pages have. Each is a template whose output is safe to embed: `{{ Sign::Bad }}`.
+//! HTML components that several pages share. Each is a template that escapes its own values, so a page can embed it
+//! directly: `{{ Sign::Bad }}`.
 
-/// Marks templates, which escape their own values, as HTML.
+/// Marks component templates as safe HTML, so that askama does not escape their output a second time.
 macro_rules! html_safe {
     ($($component:ty),+) => {
         $(impl askama::filters::HtmlSafe for $component {})+
@@ -10,15 +11,15 @@ macro_rules! html_safe {
 mod bar;
 mod chart;
 mod confirmation;
-mod excerpt;
 mod form;
 mod names;
+mod pagination;
 mod status_mark;
 
 pub use bar::{Bar, Strip};
 pub use chart::{Chart, Series};
 pub use confirmation::Question;
-pub use excerpt::Excerpt;
 pub use form::Form;
 pub use names::{Command, ImageName, Prose};
+pub use pagination::Pager;
 pub use status_mark::{Sign, State, Unavailable};

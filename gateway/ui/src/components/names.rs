@@ -1,11 +1,11 @@
-//! Names of images, and commands to copy.
+//! Components that show an image name, a command with a copy button, or a message from the API.
 
 use askama::Template;
 
 use crate::fields::escape;
 use crate::format::{sentence, short_id};
 
-/// The name of an image: path grey, name bold, tag normal. A digest shows 12 digits.
+/// An image name as HTML: the path in grey, its last segment in bold, then the tag. A digest is shortened to 12 digits.
 #[derive(Template)]
 #[template(
     ext = "html",
@@ -32,9 +32,9 @@ impl ImageName {
         Self { whole: whole.to_owned(), path: path.to_owned(), name: name.to_owned(), reference, link: None }
     }
 
-    /// The address of the image's page. Without a registry, that page chooses one.
+    /// The URL of the image's page in the web interface. If `registry` is `None`, that page chooses a registry itself.
     pub fn address(image: &str, registry: Option<u64>) -> String {
-        // Clients can request any name, and a browser would resolve `..` in it.
+        // `..` is escaped, because clients can request any image name, and a browser would resolve `..` in the link.
         let path = escape(image).replace("..", "%252E%252E");
         let query = registry.map(|id| format!("?registry={id}")).unwrap_or_default();
         format!("/ui/images/{path}{query}")
@@ -47,7 +47,7 @@ impl ImageName {
     }
 }
 
-/// A command or a file to copy. It wraps, and never scrolls sideways.
+/// A code block with a "Copy" button, for a command or the content of a file. Long lines wrap instead of scrolling.
 #[derive(Template)]
 #[template(
     ext = "html",
@@ -61,7 +61,7 @@ impl Command {
     }
 }
 
-/// A sentence of the API. Its names in backticks become `<code>`.
+/// A message from the API, rendered as HTML. Text in backticks becomes `<code>`.
 #[derive(Template)]
 #[template(
     ext = "html",
@@ -74,7 +74,7 @@ impl Prose {
         Self(sentence(text.as_ref()))
     }
 
-    /// Adds neither a capital letter nor a full stop.
+    /// Takes the text as it is, without capitalising it or adding a full stop.
     pub fn verbatim(text: impl AsRef<str>) -> Self {
         Self(text.as_ref().to_owned())
     }

@@ -1,27 +1,28 @@
-//! The marks for well, warning and failure. Colour never stands alone: each has its own shape.
+//! The icons for success, warning and failure. Each has its own shape, so that colour is never the only signal.
 
 use askama::Template;
 
 use crate::error::PageError;
 
-/// Ordered by urgency. Assistive technology skips it, so words beside it have to say the same.
+/// A status icon. The variants are ordered by urgency. Screen readers skip the icon, so the text next to it must carry
+/// the same information.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Template)]
 #[template(path = "components/sign.html")]
 pub enum Sign {
-    /// Pulls fail now.
+    /// A failure that makes pulls fail right now.
     Bad,
-    /// Needs attention today.
+    /// A warning: the operator should look into it today.
     Warn,
     Well,
-    /// A step that found nothing.
+    /// Marks a step of a pull that found nothing, such as asking an upstream that lacks the image.
     No,
-    /// A step that was not taken yet.
+    /// Marks a step in a list that has not been carried out yet.
     Waiting,
-    /// A step without a verdict.
+    /// A neutral step that neither succeeded nor failed.
     Dot,
 }
 
-/// A state in words. Only a problem has a colour and a sign.
+/// A status text. Only a warning or a failure gets a colour and an icon.
 #[derive(Debug, Clone, Template)]
 #[template(
     ext = "html",
@@ -42,7 +43,7 @@ impl State {
     }
 }
 
-/// Replaces a section whose data could not be read. The rest of the page stands.
+/// Replaces a section whose data could not be read. The rest of the page is still shown.
 #[derive(Template)]
 #[template(
     ext = "html",

@@ -7,7 +7,8 @@ use axum::routing::get;
 use http::StatusCode;
 use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use roadstead_api::client::Page;
-use roadstead_api::{AuditRow, Record, RecordBody, Request, Time, TrafficFilter, TrafficQuery, TrafficStep, v1};
+use roadstead_api::{AuditRow, Record, RecordBody, Request, Time, TrafficFilter, TrafficQuery, TrafficStep, csv, v1};
+use roadstead_proto::time::DAY;
 use serde_json::json;
 
 use super::rule_form;
@@ -15,10 +16,11 @@ use crate::api::LIST_MAX;
 use crate::components::{Form, ImageName, Sign, State, Unavailable};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
-use crate::format::{self, DAY, counted};
+use crate::format::{self, counted};
 use crate::visit::Visit;
 
-/// Records that are read for one page. Those of delivered layers are not shown.
+/// The number of audit records that are read for one page. Successful layer downloads are not shown, so a page may show
+/// fewer rows.
 const RECORDS: usize = 100;
 const SPANS: &[(&str, &str)] = &[("1", "24 hours"), ("7", "7 days"), ("30", "30 days"), ("400", "400 days")];
 
@@ -32,7 +34,7 @@ struct AuditPage<'a> {
     visit: &'a Visit,
     headline: String,
     form: Form,
-    /// The label, the address, and whether it is the current one.
+    /// For each filter link: its label, its URL, and whether it is the active filter.
     filters: [(&'static str, String, bool); 3],
     rows: Result<Vec<AuditRow>>,
     older: Option<String>,
@@ -70,7 +72,8 @@ async fn show(visit: Visit) -> Result {
     visit.page("Audit log", &AuditPage { visit: &visit, headline, form, filters, rows, older, csv })
 }
 
-/// The value of the filter `principal` for the pulls of a team. Records have the name of a person, and reports the account.
+/// The value of the audit filter `principal` that selects the pulls of a team. A person's account (`person:…`) is
+/// passed unchanged, and any other team gets the prefix `team:`.
 pub fn of_team(team: &str) -> String {
     if team.starts_with("person:") { team.to_owned() } else { format!("team:{team}") }
 }
@@ -87,7 +90,7 @@ fn search(visit: &Visit, to: Option<String>) -> Request<Vec<Record>> {
         "kind": query.optional("kind"),
         "from": visit.clock.before(days(query) * DAY),
         "to": to,
-        // Every error contains the empty text.
+        // The filter matches substrings, so the empty text selects every record that has an error.
         "error": query.has("failed").then_some(""),
     }))
 }
@@ -96,37 +99,28 @@ async fn download(visit: Visit) -> Result {
     let records = visit.api.list(search(&visit, Some(end(&visit))), LIST_MAX).await?;
     let mut text = "time,who,what,details,result,digests,request_id,verified\r\n".to_owned();
     for row in AuditRow::all(&records.entries) {
-        let Record { at, request_id, .. } = row.first().clone();
         let mut digests: Vec<&str> = row.pulls().filter_map(|pull| pull.digest.as_deref()).collect();
         digests.dedup();
-        let verified = (!row.is_unverified()).to_string();
-        let cells = [
-            at,
-            row.who(),
-            row.what(),
-            row.details().join("; "),
-            row.result(),
-            digests.join(" "),
-            request_id,
-            verified,
-        ];
-        text += &(cells.map(|cell| csv_cell(&cell)).join(",") + "\r\n");
+        text += &csv::line(&[
+            &row.first().at,
+            &row.who(),
+            &row.what(),
+            &row.details().join("; "),
+            &row.result(),
+            &digests.join(" "),
+            &row.first().request_id,
+            &!row.is_unverified(),
+        ]);
     }
     if records.next().is_some() || records.looked_back_to().is_some() {
         text += ",,Older records are left out. `roadstead audit` reads them.,,,,,\r\n";
     }
-    let headers =
-        [(CONTENT_TYPE, "text/csv; charset=utf-8"), (CONTENT_DISPOSITION, "attachment; filename=\"audit.csv\"")];
+    let headers = [(CONTENT_TYPE, csv::MEDIA_TYPE), (CONTENT_DISPOSITION, "attachment; filename=\"audit.csv\"")];
     Ok((headers, text).into_response())
 }
 
-/// Clients choose names and request IDs. A spreadsheet must not run them as formulas.
-fn csv_cell(text: &str) -> String {
-    let guard = if text.trim_start().starts_with(['=', '+', '-', '@']) { "'" } else { "" };
-    format!("\"{guard}{}\"", text.replace('"', "\"\""))
-}
-
-/// Counts what a filter has found. `is_all` says whether the rows are all of its time span.
+/// The headline above the filtered audit log, which says how many rows match. `is_all` is true if `rows` covers the
+/// whole searched time span, and not just one page of it.
 fn summary(query: &Fields, rows: &[AuditRow], is_all: bool) -> String {
     let noun = |row: &AuditRow| match &row.first().body {
         RecordBody::Pull(_) if row.has_failed() => "failed pull",
@@ -175,7 +169,8 @@ async fn today(visit: &Visit) -> String {
     }
 }
 
-/// Pages count from a fixed end, so that new records do not shift them.
+/// The end of the searched time span. It stays fixed while the visitor pages, so that new records do not shift the
+/// pages.
 fn end(visit: &Visit) -> String {
     visit.query.optional("to").unwrap_or_else(|| Time::from(visit.clock.now).to_string())
 }
@@ -198,7 +193,7 @@ fn image(row: &AuditRow) -> Option<ImageName> {
     Some(if name.contains('*') { ImageName::new(name) } else { ImageName::new(name).linked(Some(registry)) })
 }
 
-/// The page of the object that a change names.
+/// The URL of the page of the upstream or registry that an audit record changed. `None` for any other record.
 fn object_page(row: &AuditRow) -> Option<String> {
     let RecordBody::Change(change) = &row.first().body else { return None };
     match (change.object.kind.as_str(), change.object.id?) {

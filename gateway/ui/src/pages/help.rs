@@ -1,4 +1,4 @@
-//! Where the documentation is, the terms and roles of these pages, and the keyboard shortcuts.
+//! The help page: links to the documentation, explanations of terms and roles, and keyboard shortcuts.
 
 use askama::Template;
 use axum::Router;
@@ -8,7 +8,7 @@ use crate::visit::Visit;
 
 pub fn routes() -> Router {
     let page = get(|visit: Visit| async move { visit.page("Help", &Help) });
-    // The second address is the former one of the shortcuts.
+    // `/ui/keys` is the former URL of the page with the keyboard shortcuts.
     Router::new().route("/ui/help", page.clone()).route("/ui/keys", page)
 }
 

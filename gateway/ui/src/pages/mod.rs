@@ -1,11 +1,11 @@
-//! All pages with a session. Each file reads from the API, decides what its headline says, and renders its template.
+//! The pages that require a signed-in visitor. Each module reads from the API, chooses a headline, and renders a
+//! template.
 
 mod adoption;
 mod audit;
 mod cluster;
 mod help;
 mod images;
-mod live;
 mod overview;
 mod registries;
 mod rule_form;
@@ -16,9 +16,8 @@ mod upstreams;
 mod why;
 
 use axum::Router;
-use roadstead_gateway::Backend;
 
-pub fn routes(backend: &Backend) -> Router {
+pub fn routes() -> Router {
     Router::new()
         .merge(overview::routes())
         .merge(registries::routes())
@@ -28,7 +27,6 @@ pub fn routes(backend: &Backend) -> Router {
         .merge(audit::routes())
         .merge(images::routes())
         .merge(search::routes())
-        .merge(live::routes(backend))
         .merge(cluster::routes())
         .merge(adoption::routes())
         .merge(settings::routes())

@@ -1,4 +1,5 @@
-//! The form for a rule of a registry. It shows which past pulls the rule would have applied to, before the rule can be added.
+//! The form that adds a rule to a registry. Before the rule can be added, the page shows which past pulls it would have
+//! affected.
 
 use askama::Template;
 use axum::Router;
@@ -14,7 +15,7 @@ use crate::format::{self, counted};
 use crate::visit::Visit;
 
 const TRIAL_DAYS: u64 = 28;
-/// Accounts that the trial lists.
+/// Maximum number of rows in the table of past pulls that the rule would have affected.
 const ROWS: usize = 10;
 const EFFECTS: &[(&str, &str)] = &[
     ("warn", "Warn – the pull succeeds with a warning, which not every client prints"),
@@ -29,7 +30,7 @@ pub fn routes() -> Router {
         .route("/ui/registries/{id}/rules/delete", post(delete))
 }
 
-/// The address of the form with these values. `effect` selects its fields.
+/// The URL of the form, prefilled with `values`. The value `effect` decides which fields the form has.
 pub fn address(registry: u64, values: &Fields) -> String {
     values.link(&format!("/ui/registries/{registry}/rules"))
 }
@@ -41,7 +42,8 @@ struct RulePage<'a> {
     registry: &'a FullRegistry,
     effect: &'a str,
     form: Form,
-    /// The text of the rule, and its trial unless that failed.
+    /// The text of the rule, and the past pulls that it would have affected. The second part is `None` if that query
+    /// failed.
     tried: Option<(String, Option<RuleTrial>)>,
     notes: Vec<State>,
 }
@@ -57,7 +59,7 @@ fn parse(values: &Fields) -> Result<domain::Rule> {
     domain::Rule::parse(effect.unwrap_or(domain::Effect::Warn), &fields).map_err(|error| field_error(&error))
 }
 
-/// The API names the field first.
+/// Converts a validation message to a form error. The first word of the message is the name of the field.
 fn field_error(error: &str) -> PageError {
     let (field, reason) = error.split_once(' ').unwrap_or_default();
     PageError::field(if field == "tag" { "image" } else { field }, reason)
@@ -78,7 +80,8 @@ async fn page(visit: &Visit, registry: &FullRegistry, values: &Fields, refusal: 
             Err(refused) if refused.status.is_client_error() => {
                 error = Some(refused.message.strip_prefix("rule 1: ").map(field_error).unwrap_or(refused));
             }
-            // A roll-back must not depend on the statistics.
+            // A server error is ignored when the rule is tried on past pulls. Adding a rule, such as a pin that rolls
+            // back a bad image, must work while the statistics are unavailable.
             trial => tried = Some((query.rule, trial.ok())),
         }
         let former = Rule::displaced(&registry.rules, rule).map(|former| short(&former.to_string()));
@@ -90,12 +93,11 @@ async fn page(visit: &Visit, registry: &FullRegistry, values: &Fields, refusal: 
             }
         });
         notes.extend(note.map(|note| State::new(Sign::Warn, note)));
-        notes.extend((rule.effect == domain::Effect::Deny).then(|| State::new(Sign::Warn, MIRRORS_GO_PAST)));
+        if rule.effect == domain::Effect::Deny {
+            notes.push(State::new(Sign::Warn, MIRRORS_GO_PAST));
+        }
     }
-    if values
-        .parsed("lacks")
-        .is_some_and(|id: u64| registry.registry_upstreams.iter().all(|link| link.upstream_id != id))
-    {
+    if values.parsed("lacks").is_some_and(|id: u64| registry.link_to(id).is_none()) {
         let text = "This registry does not have the upstream of the hardened image. Pulls of that image fail until it is added.";
         notes.push(State::new(Sign::Warn, text));
     }
@@ -103,7 +105,8 @@ async fn page(visit: &Visit, registry: &FullRegistry, values: &Fields, refusal: 
     visit.page("New rule", &RulePage { visit, registry, effect: values.text("effect"), form, tried, notes })
 }
 
-/// Adds only the rule whose trial was shown. After an edit, the page shows the new trial first.
+/// Adds the rule, but only if the visitor has seen which past pulls it affects. If the form was edited since, the page
+/// first shows the pulls that the edited rule affects.
 async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
     let registry = visit.registry(id).await?;
     let without_end = |rule: &domain::Rule| domain::Rule { until: None, ..rule.clone() }.to_string();
@@ -121,13 +124,11 @@ async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
 async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     visit.check_may_change(visit.registry(id).await?.common.group_id)?;
     let rule = visit.form.text("rule");
-    let question = Question {
-        title: format!("Delete the rule “{}”?", short(rule)),
-        consequence: "From the next pull on, the other rules decide about these images.".to_owned(),
-        keep: "Keep it",
-        back: next(&visit, id),
-        typed: None,
-    };
+    let question = Question::new(
+        format!("Delete the rule “{}”?", short(rule)),
+        "From the next pull on, the other rules decide about these images.",
+        next(&visit, id),
+    );
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
@@ -136,13 +137,14 @@ async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     visit.done(&next(&visit, id), format!("The rule “{}” was deleted.", short(rule)))
 }
 
-/// The page of the image that the form came from, or else that of the registry.
+/// The URL to redirect to after a change of the rules: the image page that the form was opened from, or else the
+/// registry's page.
 fn next(visit: &Visit, id: u64) -> String {
     let image = visit.form.optional("page");
     image.map_or_else(|| format!("/ui/registries/{id}#rules"), |image| ImageName::address(&image, Some(id)))
 }
 
-/// The text of a rule with 12 digits of its digest.
+/// Shortens the digest in the text of a rule to 12 digits.
 pub fn short(rule: &str) -> String {
     let Some((before, digits)) = rule.split_once("sha256:") else { return rule.to_owned() };
     format!("{before}{}{}", digits.get(..12).unwrap_or(digits), digits.get(64..).unwrap_or_default())
@@ -150,7 +152,8 @@ pub fn short(rule: &str) -> String {
 
 impl RulePage<'_> {
     fn headline(&self) -> (String, &'static str) {
-        let (registry, image) = (&self.registry.common.name, self.form.values.text("image"));
+        let registry = &self.registry.common.name;
+        let image = self.form.values.text("image");
         let digest = format::short_id(self.form.values.text("digest"));
         match self.effect {
             _ if !self.may_add() => (format!("Try a rule for “{registry}”."), "A trial changes nothing."),

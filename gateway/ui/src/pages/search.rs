@@ -1,14 +1,14 @@
-//! The one search: for pages, registries, upstreams and images, and for the cause of an error.
+//! The global search. It finds pages, registries, upstreams and images, and the cause of a pasted error message.
 
 use askama::Template;
 use axum::Router;
 use axum::response::{Html, IntoResponse as _, Redirect};
 use axum::routing::get;
 use roadstead_api::{FullRegistry, FullUpstream, Image, ImageQuery, v1};
-use roadstead_proto::image::reference::ImageReference;
+use roadstead_proto::image::reference::{ImageReference, with_reference};
 use roadstead_proto::records::story::search_terms::is_request_id;
 
-use super::images::{self, SharedImages, with_reference};
+use super::images::{self, SharedImages};
 use super::why;
 use crate::components::ImageName;
 use crate::error::Result;
@@ -18,9 +18,9 @@ use crate::layout::menu;
 use crate::search_text::SearchText;
 use crate::visit::Visit;
 
-/// Most hits of one kind.
+/// Maximum number of results of one kind.
 const HITS_MAX: usize = 6;
-/// Pages that the menu does not have.
+/// The title and URL of each page that the search finds although it is not in the menu.
 const OTHER_PAGES: [(&str, &str); 2] =
     [("Why did my pull fail?", "/ui/why"), ("Help, documentation and keyboard shortcuts", "/ui/help")];
 
@@ -60,11 +60,11 @@ impl Hit {
 #[template(path = "hits.html")]
 struct Hits {
     found: Vec<Hit>,
-    /// Guesses at what else the text may mean.
+    /// Suggestions besides the actual matches, such as looking the text up as the error of a failed pull.
     offers: Vec<Hit>,
 }
 
-impl askama::filters::HtmlSafe for Hits {}
+html_safe!(Hits);
 
 #[derive(Template)]
 #[template(path = "search.html")]
@@ -73,12 +73,14 @@ struct SearchPage<'a> {
     hits: Hits,
 }
 
-/// The palette posts its text, because a pasted log may contain a secret, which an address would carry into the logs of proxies.
+/// Runs a search. The search dialog sends its text by POST, because a pasted log may contain a secret, and proxies log
+/// URLs.
 async fn show(visit: Visit) -> Result {
     let text = if visit.form.has("q") { visit.form.text("q") } else { visit.query.text("q") };
     let hits = search(&visit, text).await;
     if visit.is_partial() {
-        // An error page would bring its layout into the palette.
+        // A failure is shown as a search result, because a full error page would be inserted into the search dialog
+        // with its whole layout.
         let retry = Fields::default().with("q", text).link("/ui/search");
         let failed = |_| Hits { found: Vec::new(), offers: vec![Hit::new(retry, "The search failed", "see why")] };
         return Ok(Html(hits.unwrap_or_else(failed).render()?).into_response());
@@ -132,7 +134,9 @@ async fn by_word(visit: &Visit, word: &str) -> Result<Hits> {
     let mut offers: Vec<Hit> = cached.similar.iter().map(|name| Hit::image(name, None, "did you mean this?")).collect();
     if let Ok(image) = word.parse::<ImageReference>() {
         let named = by_reference(visit, &image).await?;
-        offers.extend(found.iter().all(|hit| hit.link != named.link).then_some(named));
+        if found.iter().all(|hit| hit.link != named.link) {
+            offers.push(named);
+        }
     }
     if found.is_empty() && is_request_id(word.as_bytes()) {
         offers.push(Hit::why(word, "Look for a request with this ID"));
@@ -148,7 +152,7 @@ fn pages(visit: &Visit, lower: &str) -> Vec<Hit> {
     menu.chain(others).filter(|hit| hit.label.to_lowercase().contains(lower)).collect()
 }
 
-/// Pages, registries and upstreams.
+/// Finds the pages, registries and upstreams whose name contains `text`.
 async fn by_name(visit: &Visit, text: &str) -> Result<Vec<Hit>> {
     let registries = visit.registries().await?;
     let upstreams = visit.upstreams().await?;
@@ -164,7 +168,8 @@ async fn by_name(visit: &Visit, text: &str) -> Result<Vec<Hit>> {
     Ok(hits)
 }
 
-/// The cached image of that name, or for one word the official one; else the page that tells what a pull would get.
+/// The search result for an image reference. It links to the cached image of that name; `alpine` also finds
+/// `library/alpine`. If no such image is cached, it links to the page that predicts what a pull would get.
 async fn by_reference(visit: &Visit, image: &ImageReference) -> Result<Hit> {
     let registries = visit.registries().await?;
     let prefixed = image.with_prefix(|prefix| FullRegistry::with_prefix(&registries, prefix));

@@ -4,9 +4,10 @@ use askama::Template;
 use roadstead_api::{
     FullUpstream, PullLimit, TrafficFilter, TrafficGrouping, TrafficPeriod, TrafficQuery, TrafficStep, v1,
 };
+use roadstead_proto::time::DAY;
 
 use crate::components::{Bar, Sign, State, Strip};
-use crate::format::{self, DAY, LocalClock, count, counted, timestamp};
+use crate::format::{self, LocalClock, count, counted, timestamp};
 use crate::visit::Visit;
 
 pub const HALF_HOUR_MS: u64 = 1_800_000;
@@ -15,14 +16,15 @@ pub struct UpstreamHealth {
     pub upstream: FullUpstream,
     pub state: State,
     pub strip: Strip,
-    /// The mean time until a response, or a dash.
+    /// The upstream's mean response time as text, or a dash if it is unknown.
     pub answers_in: String,
     pub manifest_downloads: u64,
     pub pulls_left: Option<PullsLeft>,
 }
 
 impl UpstreamHealth {
-    /// Without statistics, the states are still known.
+    /// The health of each upstream. If the traffic statistics cannot be read, current failures and pull limits are
+    /// still shown.
     pub async fn of(visit: &Visit, upstreams: Vec<FullUpstream>) -> Vec<Self> {
         let query = TrafficQuery::new(TrafficFilter::since(visit.clock.before(DAY)), TrafficStep::HalfHour);
         let query = TrafficQuery { group_by: Some(TrafficGrouping::Upstream), ..query };
@@ -76,7 +78,7 @@ impl UpstreamHealth {
     }
 }
 
-/// What is left of a pull limit, as a bar and in numbers.
+/// Shows how many pulls an upstream's rate limit still allows, as a bar and in numbers.
 #[derive(Template)]
 #[template(
     ext = "html",
@@ -86,11 +88,12 @@ pub struct PullsLeft {
     bar: Option<Bar>,
     is_low: bool,
     numbers: String,
-    /// A time of day, because a window lasts at most 24 hours.
+    /// The time of day at which the upstream's rate limit resets. It has no date, because the limit's window lasts at
+    /// most 24 hours.
     pub until: String,
 }
 
-impl askama::filters::HtmlSafe for PullsLeft {}
+html_safe!(PullsLeft);
 
 impl PullsLeft {
     pub fn new(limit: &PullLimit, clock: LocalClock) -> Self {
@@ -111,7 +114,7 @@ pub struct UpstreamTable {
     pub rows: Vec<UpstreamHealth>,
 }
 
-impl askama::filters::HtmlSafe for UpstreamTable {}
+html_safe!(UpstreamTable);
 
 impl UpstreamTable {
     fn has_limits(&self) -> bool {

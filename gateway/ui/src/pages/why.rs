@@ -1,11 +1,12 @@
-//! Why a pull failed: its story, found from what the client printed.
+//! The page "Why did my pull fail?". From the error that a client printed, it finds the recorded steps and the cause of
+//! the failed pull.
 
 use askama::Template;
 use axum::Router;
-use axum::extract::Path;
 use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::get;
 use roadstead_api::{Cause, CauseCount, Stage, Story, Time, TrafficFilter, TrafficQuery, TrafficStep, Why, v1};
+use roadstead_proto::image::reference::with_reference;
 use roadstead_proto::records::story::search_terms::SearchTerms;
 use roadstead_proto::time::Timestamp;
 use serde_json::json;
@@ -17,14 +18,15 @@ use crate::format::{self, LocalClock};
 use crate::pages::upstream_health::HALF_HOUR_MS;
 use crate::visit::Visit;
 
-/// The end of a text that the form shows again. Clients print the cause last, after their progress.
+/// Most characters of a pasted error text that are filled back into the form. The end of the text is kept, because
+/// clients print the cause after their progress output.
 const TEXT_CHARACTERS_MAX: usize = 2000;
 const CHART_HALF_HOURS: u64 = 24;
-/// The column of the chart has room for three times.
+/// The time axis has one label for this many half hours, because the chart has room for only three labels.
 const HALF_HOURS_OF_A_LABEL: usize = 8;
 
 pub fn routes() -> Router {
-    Router::new().route("/ui/why", get(by_text).post(by_text)).route("/ui/why/{request}", get(by_request))
+    Router::new().route("/ui/why", get(by_text).post(by_text))
 }
 
 #[derive(Template)]
@@ -34,25 +36,22 @@ struct WhyPage<'a> {
     headline: String,
     advice: String,
     action: Option<(&'static str, String)>,
-    /// The story that answers the question.
+    /// The record of the failed or slow pull that best matches the search.
     story: Option<&'a Story>,
     /// How many requests have failed for the same cause.
     alike: Option<&'a CauseCount>,
     chart: Option<Chart>,
     others: &'a [Story],
-    /// Why the story may be the wrong one.
+    /// A warning that the pull which was found may not be the visitor's own.
     doubt: Option<&'static str>,
     form: Form,
 }
 
-/// The form is posted, because a pasted log may be too long for an address, or contain a secret.
+/// Explains a failed pull from the error text that the visitor has pasted. The form uses POST, because a pasted log may
+/// be too long for a URL, or contain a secret.
 async fn by_text(visit: Visit) -> Result {
     let text = visit.form.optional("text").unwrap_or_else(|| visit.query.text("q").to_owned());
     explain(&visit, &text).await
-}
-
-async fn by_request(visit: Visit, Path(request): Path<String>) -> Result {
-    explain(&visit, &request).await
 }
 
 pub async fn explain(visit: &Visit, text: &str) -> Result {
@@ -65,7 +64,8 @@ pub async fn explain(visit: &Visit, text: &str) -> Result {
         Err(error) if error.status.is_server_error() => return Err(error),
         Err(error) => (None, Form::refused(&query, error)?),
     };
-    // The answer to a posted text gets an address that can be shared. Of the text, only its search terms are in it.
+    // A posted text is redirected to a URL that can be shared. That URL contains only the request ID or the search
+    // terms, and not the pasted text.
     let is_posted = visit.form.iter().next().is_some();
     if let (Some(why), Some(terms)) = (why.as_ref().filter(|why| is_posted && why.cause.is_some()), &terms) {
         let shared = why.stories.first().filter(|_| why.is_certain).map_or(terms, |story| &story.request_id);
@@ -110,7 +110,7 @@ impl<'a> WhyPage<'a> {
             _ => None,
         };
         self.form = Form::new(Fields::default());
-        // Stories name an upstream only in their sentences.
+        // The record of a failed pull has no upstream ID, so the upstream is recognised by its name in the summary.
         let upstreams = self.visit.upstreams().await?;
         let registry = self.story.and_then(|story| story.registry_id);
         let mut upstreams = upstreams
@@ -150,9 +150,11 @@ impl<'a> WhyPage<'a> {
     }
 }
 
-/// The failed requests to the registry of a story. The statistics count failures without their cause, except for refusals by rules.
+/// A chart of the recent failed requests to the registry that `story`, the record of a failed pull, names. It includes
+/// failures of all causes, because the statistics distinguish only refusals by rules from other failures.
 async fn failures_over_time(visit: &Visit, story: &Story) -> Option<Chart> {
-    // Such requests end before the traffic is counted.
+    // There is no chart for sign-in failures and invalid requests, because they are rejected before the statistics
+    // count them.
     let registry = story.registry_id.filter(|_| !matches!(story.cause, Cause::SignIn | Cause::InvalidRequest))?;
     let first = (visit.clock.now.0 / HALF_HOUR_MS + 1).saturating_sub(CHART_HALF_HOURS);
     let starts: Vec<_> = (first..first + CHART_HALF_HOURS).map(|index| Timestamp(index * HALF_HOUR_MS)).collect();
@@ -171,7 +173,7 @@ async fn failures_over_time(visit: &Visit, story: &Story) -> Option<Chart> {
     )
 }
 
-/// `None` without a failure.
+/// The chart of failed requests per half hour. `None` if no request failed.
 fn chart(name: &'static str, failures: &[(Timestamp, u64)], clock: LocalClock) -> Option<Chart> {
     let time = |start: Timestamp| clock.format(start, "%H:%M");
     let (first, _) = failures.iter().find(|(_, count)| *count > 0)?;
@@ -190,7 +192,8 @@ fn chart(name: &'static str, failures: &[(Timestamp, u64)], clock: LocalClock) -
     })
 }
 
-/// The reason for the headline, and the advice where that of the API names a command in place of a page.
+/// The text that completes "The pull failed because …". Some causes also get their own advice, because the API's advice
+/// names a command instead of a page.
 fn words(cause: Cause, upstream: &str) -> (String, Option<&'static str>) {
     let later = Some("Nothing is wrong with your job or your token. Pull again later.");
     let (reason, advice) = match cause {
@@ -223,14 +226,14 @@ fn words(cause: Cause, upstream: &str) -> (String, Option<&'static str>) {
 
 fn image(story: &Story) -> Option<ImageName> {
     let repository = story.repository.as_ref()?;
-    // The digest of a layer names no image.
+    // The reference is shown only for a manifest request, because the digest of a layer does not identify an image.
     let name = match story.reference.as_ref().filter(|_| story.operation == "manifest") {
-        Some(digest) if digest.contains(':') => format!("{repository}@{digest}"),
-        Some(tag) => format!("{repository}:{tag}"),
+        Some(reference) => with_reference(repository, reference),
         None => repository.clone(),
     };
     let name = ImageName::new(name);
-    // A wrong address may name the registry of another group, whose pages the visitor cannot open.
+    // The image of an invalid request is not linked. The request may have named a registry of another group, whose
+    // pages the visitor cannot open.
     Some(if story.cause == Cause::InvalidRequest { name } else { name.linked(story.registry_id) })
 }
 

@@ -1,10 +1,10 @@
-//! Links that sign in once.
+//! One-time sign-in links.
 //!
-//! The code of the first start exists only in the memory of its process. That of `roadstead ui` is the encrypted token, so that it
-//! works at every gateway, and the metadata records its use.
+//! There are two kinds. The link that the server prints at its first start has a random code, which exists only in the
+//! memory of that process. The link from `roadstead ui` has the encrypted token as its code, so it works at every
+//! gateway; the metadata records that it was used.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use askama::Template;
 use axum::extract::State;
@@ -33,16 +33,15 @@ use crate::visit::Visit;
 const PATH: &str = "/ui/sign-in/once";
 const NO_WRITES: &str = "The link cannot be used while the metadata takes no writes. Sign in with a token.";
 
-/// A random code that stands for a token. It exists only in the memory of this process.
+/// A one-time sign-in link: a random code, and the API token that it signs in with. It exists only in the memory of
+/// this process.
 pub struct SignInLink {
     code: Secret,
     token: Secret,
 }
 
 impl SignInLink {
-    pub const LIFETIME: Duration = SIGN_IN_LINK_LIFETIME;
-
-    /// `None` if the operating system returns no random bytes.
+    /// Creates a link with a new random code. `None` if the operating system provides no random bytes.
     pub fn new(token: Secret) -> Option<Self> {
         let mut bytes = [0; 16];
         getrandom::fill(&mut bytes).ok()?;
@@ -54,7 +53,7 @@ impl SignInLink {
         Secret::new(format!("{PATH}?code={}", self.code.expose()))
     }
 
-    /// Compares hashes, so that the duration reveals nothing of the code.
+    /// Whether `code` is this link's code. Hashes are compared, so that the timing reveals nothing about the code.
     fn has_code(&self, code: &str) -> bool {
         digest(&SHA256, code.as_bytes()).as_ref() == digest(&SHA256, self.code.expose().as_bytes()).as_ref()
     }
@@ -67,7 +66,7 @@ struct UnusedLink {
 
 impl UnusedLink {
     fn new(link: Option<SignInLink>, now: Timestamp) -> Self {
-        Self { link: Mutex::new(link), ends_at: now.after(SignInLink::LIFETIME) }
+        Self { link: Mutex::new(link), ends_at: now.after(SIGN_IN_LINK_LIFETIME) }
     }
 
     fn redeem(&self, code: &str, now: Timestamp) -> Option<Secret> {
@@ -87,14 +86,15 @@ pub fn routes(link: Option<SignInLink>, now: Timestamp) -> Router {
 #[template(path = "sign_in_link.html")]
 struct LinkPage<'a> {
     browser: &'a Browser,
-    /// The name of the token.
+    /// The name of the API token that the link signs in with.
     name: &'a str,
-    /// The name of the session that the link would replace.
+    /// The name under which the browser is already signed in, if it is. Using the link would replace that session.
     replaced: Option<&'a str>,
     is_refused: bool,
 }
 
-/// Only a token in the header counts. With a cookie, a session could prolong itself.
+/// Creates a one-time sign-in link for the token in the header `PRIVATE-TOKEN`. A session cookie is not accepted,
+/// because a session could then prolong itself for ever.
 async fn create(
     Extension(backend): Extension<Backend>,
     Extension(browser): Extension<Arc<Browser>>,
@@ -105,7 +105,7 @@ async fn create(
     if api.transport.with_token(&token).call(v1::WHOAMI).await?.token_id.is_none() {
         return Err(PageError::new(StatusCode::FORBIDDEN, super::OF_A_JOB));
     }
-    let code = seal(&backend.keyring, Purpose::SignInLink, browser.clock.now.after(SignInLink::LIFETIME), &token)?;
+    let code = seal(&backend.keyring, Purpose::SignInLink, browser.clock.now.after(SIGN_IN_LINK_LIFETIME), &token)?;
     Ok(([(CONTENT_TYPE, "application/json")], format!("\"{PATH}?code={code}\"")).into_response())
 }
 
@@ -129,7 +129,7 @@ async fn open(
     let page = |is_refused| {
         layout::render(&browser, None, "Sign in", &LinkPage { browser: &browser, name, replaced, is_refused })
     };
-    // The origin of a form was checked before.
+    // A POST counts as the visitor's confirmation, because `serve` has already refused forms from other sites.
     let is_confirmed = method == Method::POST;
     if !is_confirmed && (replaced.is_some() || !is_direct(&method, &browser.headers)) {
         return page(false);
@@ -149,8 +149,8 @@ async fn open(
     }
 }
 
-/// Whether the visitor opened the link from outside the browser. A link on another site, a preview and a prefetch neither sign in
-/// nor use the code up.
+/// Whether the visitor opened the link from outside the browser. Only then does it sign in without a confirmation. A
+/// click on another site, a preview or a prefetch must not use up the one-time code.
 fn is_direct(method: &Method, headers: &HeaderMap) -> bool {
     let is_from_outside = headers.get("sec-fetch-site").is_some_and(|site| site == "none");
     method == Method::GET && is_from_outside && !headers.contains_key("sec-purpose")
@@ -167,7 +167,7 @@ mod tests {
         let code = link.code.expose().to_owned();
         let link = UnusedLink::new(Some(link), began);
         assert_eq!(link.redeem("", began), None);
-        assert_eq!(link.redeem(&code, began.after(SignInLink::LIFETIME)), None);
+        assert_eq!(link.redeem(&code, began.after(SIGN_IN_LINK_LIFETIME)), None);
         assert_eq!(link.redeem(&code, began), Some(Secret::new("rst_admin")));
         assert_eq!(link.redeem(&code, began), None);
     }

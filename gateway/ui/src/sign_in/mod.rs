@@ -1,8 +1,9 @@
 //! The pages that begin and end a session.
 //!
-//! A session is an encrypted cookie. It holds the visitor's token, or after OpenID Connect a JWT with an audience of its own. Every
-//! gateway can read it, and a sign-in writes no metadata. Each request checks the token or the claim rule again, so revoking it ends
-//! the session. A sign-out is a row in the metadata that each request looks up.
+//! A session is an encrypted cookie. It holds the visitor's token, or after OpenID Connect a JWT with an audience of
+//! its own. Every gateway can read it, and a sign-in writes no metadata. Each request checks the token (or the rule
+//! that gave the OIDC user a role) again, so revoking it ends the session. A sign-out is a row in the metadata that
+//! each request looks up.
 
 mod link;
 mod provider;
@@ -38,7 +39,7 @@ const OF_A_JOB: &str = "This is the token of a CI job. It does not sign in here.
 const NOT_SIGNED_OUT: &str = "This browser is signed out, but copies of its cookie stay valid, because the metadata takes no writes. \
                               If a copy may exist, ask an admin to end your sessions.";
 
-/// Routes that need no session.
+/// The routes for signing in and out. They work without a session cookie.
 pub fn routes(link: Option<SignInLink>, backend: &Backend) -> Router {
     let routes = Router::new().route(PATH, get(show).post(with_token)).route(SIGN_OUT, post(sign_out));
     routes.merge(provider::routes()).merge(link::routes(link, backend.clock.now()))
@@ -67,7 +68,8 @@ async fn show(
     visit: Option<Extension<Visit>>,
 ) -> Result {
     let mut response = page(&backend, &browser, None)?;
-    // Each request with the cookie of a revoked token would count as a refused sign-in.
+    // The cookie of an ended session is deleted. If its token was revoked, every further request with it would be
+    // counted as a refused sign-in.
     if visit.is_none() && SESSION.get(&backend.keyring, &browser).is_some() {
         response.headers_mut().append(SET_COOKIE, SESSION.delete(&browser));
     }
@@ -88,8 +90,8 @@ async fn with_token(
     Ok((StatusCode::FORBIDDEN, page(&backend, &browser, Some(refusal))?).into_response())
 }
 
-/// Begins a session, in whichever way the visitor got the token. Its cookie is always a new one, so a cookie that was planted
-/// before gains nothing.
+/// Begins a session with `token`, for every sign-in method. The cookie is always a new one, which prevents session
+/// fixation.
 async fn enter(backend: &Backend, browser: &Browser, api: Api, token: &Secret, next: &str) -> Result {
     let api = api.transport.with_token(token);
     let caller = api.call(v1::WHOAMI).await?;
@@ -101,7 +103,7 @@ async fn enter(backend: &Backend, browser: &Browser, api: Api, token: &Secret, n
     Ok(([(SET_COOKIE, cookie)], Redirect::to(local_target(next))).into_response())
 }
 
-/// The value of `Set-Cookie`. A person has no `token_id`.
+/// The `Set-Cookie` value that begins a session. `token_id` is `None` for a person who signed in with OpenID Connect.
 pub fn session_cookie(
     backend: &Backend,
     browser: &Browser,

@@ -1,4 +1,5 @@
-//! Sign-in by OpenID Connect. An encrypted cookie holds the attempt while the browser is at the provider.
+//! Sign-in by OpenID Connect. An encrypted cookie holds the state of the unfinished sign-in while the browser is at the
+//! provider.
 
 use std::sync::Arc;
 
@@ -19,11 +20,13 @@ use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::layout;
 
-/// A link leads here. The policy `form-action 'self'` would block the redirect after a form.
+/// The URL that begins a sign-in. It is opened by a link and not by a form, because the content security policy
+/// `form-action 'self'` would block a form's redirect to the provider.
 pub const PATH: &str = "/ui/sign-in/oidc";
 const CALLBACK: &str = "/ui/sign-in/callback";
 
-/// Browsers drop a cookie above 4 KiB.
+/// Maximum length of the URL to return to after the sign-in. It is stored in a cookie, and browsers drop cookies above
+/// 4 KiB.
 const NEXT_MAX: usize = 1000;
 const CODE_MAX: usize = 8 * 1024;
 const QUOTED_CHARACTERS_MAX: usize = 300;
@@ -33,7 +36,7 @@ pub fn routes() -> Router {
 }
 
 enum Failure {
-    /// This browser began no sign-in with that `state`, or began it too long ago.
+    /// The callback's OAuth `state` matches no sign-in that this browser has begun, or that sign-in has expired.
     NoAttempt,
     /// The provider sent an error instead of a code.
     Denied(String),
@@ -46,11 +49,11 @@ struct FailurePage {
     headline: String,
     advice: String,
     claims: Vec<(String, String)>,
-    /// The link that begins a new attempt.
+    /// The URL that starts the sign-in again.
     again: String,
 }
 
-/// The status, the headline, and what to do.
+/// The HTTP status, the headline and the advice for the page that reports a failed sign-in.
 fn explain(failure: &Failure) -> (StatusCode, String, String) {
     let (status, headline, advice) = match failure {
         Failure::NoAttempt => (
@@ -136,7 +139,8 @@ async fn finish(
     let query = &browser.query;
     let parse = |cookie: Unsealed| serde_json::from_str::<(Attempt, String)>(cookie.content.expose()).ok();
     let attempt = ATTEMPT.get(&backend.keyring, &browser).and_then(parse);
-    // Another site can send the browser here with the code of its own account, but it does not know the state.
+    // Checking `state` prevents login CSRF: another site can send the browser here with the code of its own account,
+    // but it does not know the state.
     let Some((attempt, next)) = attempt.filter(|(attempt, _)| attempt.state == query.text("state")) else {
         return failed(&browser, Failure::NoAttempt, "");
     };

@@ -7,11 +7,12 @@
 //! ```
 //!
 //! Until credentials have been accepted once, requests with the password run one at a time, both to token endpoints
-//! and, with Basic authentication, to the registry itself. A wrong password then costs two failed sign-ins, however many
-//! pulls need it. After that, four run concurrently, and one more after each that is accepted. So the start of a fleet
-//! is soon fast. After a quiet time it is four again, so that a password change at the registry costs at most six
-//! failed sign-ins, except in the middle of such a start. Changed credentials have another [`SourceId`] and start as
-//! untried. A pause ends early if a sign-in works at any gateway, or if the upstream is saved again.
+//! and, with Basic authentication, to the registry itself. A wrong password then costs two failed sign-ins, however
+//! many pulls need it. Once the credentials are accepted, four requests run concurrently, and each further success
+//! allows one more. So the limit rises quickly when many machines start to pull at once. After 10 s without a success
+//! it drops to four again. A password change at the registry therefore costs at most six failed sign-ins, unless it
+//! happens during such a burst. Changed credentials have another [`SourceId`] and start as untried. A pause ends early
+//! if a sign-in works at any gateway, or if the upstream is saved again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,8 +22,7 @@ use parking_lot::Mutex;
 use roadstead_base::limits::concurrency::{ConcurrencyLimits, Requester, Slot};
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::memory::ttl_cache::Timed;
-use roadstead_base::metadata::snapshot::UpstreamView;
-use roadstead_base::metrics::UpstreamMetrics;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::label::Label;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
@@ -36,21 +36,25 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::error::UpstreamFault;
+use crate::metrics::UpstreamMetrics;
 use crate::requests::deadline::Deadline;
 
-/// Docker Hub locks an account after some ten failed sign-ins.
-const FIRST_PAUSE: Duration = Duration::from_secs(60);
-const LONGEST_PAUSE: Duration = Duration::from_secs(15 * 60);
-/// Concurrent requests with credentials that were accepted before a quiet time.
+/// The first pause after a refused sign-in. Docker Hub locks an account after about ten failed sign-ins.
+const PASSWORD_PAUSE: Duration = Duration::from_mins(1);
+const PASSWORD_PAUSE_MAX: Duration = Duration::from_mins(15);
+/// How many sign-ins may run at once with credentials that have worked before, but not within the last `QUIET`.
 const CONCURRENT_AFTER_QUIET: usize = 4;
-/// Concurrent requests while credentials are accepted again and again.
+/// Most sign-ins that may run at once with the same credentials. The limit rises to this value while the upstream keeps
+/// accepting them.
 const CONCURRENT_MAX: usize = 32;
-/// Time without an accepted request after which the password may have changed.
+/// If the upstream has not accepted the password for this long, the gateway assumes that it may have been changed
+/// there.
 const QUIET: Duration = Duration::from_secs(10);
-/// How long a refusal is shown without another sign-in. Those of replaced credentials are never disproved.
-const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
+/// How long a refused sign-in is reported if no other sign-in follows. It must expire, because credentials that were
+/// replaced are never used again, so no success ever clears their refusal.
+const REFUSAL_SHOWN_FOR: Duration = Duration::from_hours(7 * 24);
 
-/// The ID in a connection test with other settings than the stored ones. No upstream has it.
+/// The upstream id in a connection test with settings that are not saved. No stored upstream has this id.
 pub const UNSAVED_UPSTREAM: UpstreamId = UpstreamId(0);
 
 /// Reports that an upstream refused its stored credentials.
@@ -59,7 +63,7 @@ pub struct RefusedCredentials {
     pub upstream: UpstreamId,
     pub group: GroupId,
     pub name: String,
-    /// Its name in logs.
+    /// The name of the upstream as logs show it.
     pub label: Arc<Label>,
     pub status: StatusCode,
 }
@@ -94,13 +98,16 @@ impl UpstreamAccount {
 struct CredentialState {
     /// When the credentials were last accepted, and for which group.
     accepted: Option<(Monotonic, GroupId)>,
-    /// The two repositories that last delivered content with them, the latest first.
+    /// The last two repositories from which content was fetched with these credentials, the latest first.
     repositories: [Option<RepositoryName>; 2],
-    /// Allowed concurrent requests. Zero until the credentials are accepted.
+    /// How many requests may send these credentials at once. Zero until the upstream has accepted them; requests then
+    /// run one at a time.
     concurrent: usize,
-    /// The last refusal since then. It is valid for the pause.
+    /// The upstream's last refusal of the credentials, unless it has accepted them since. Sign-ins are paused for the
+    /// duration `validity` of this value.
     refusal: Option<Timed<RefusedCredentials>>,
-    /// The password that is sent. A renewal changes it, but not the source.
+    /// The password that was last sent. It is kept to detect a change, because passwords from cloud providers and files
+    /// are rotated while the account stays the same.
     password: Option<HeaderValue>,
     renewed_at: Option<Monotonic>,
     /// When an upstream with these credentials was last saved.
@@ -110,9 +117,10 @@ struct CredentialState {
 #[derive(Debug)]
 struct SignInAttempts {
     state: Mutex<CredentialState>,
-    /// Limits the requests with the credentials. The clients take turns.
+    /// Limits the concurrent requests that send these credentials. Waiting clients are served in rotation.
     requests: ConcurrencyLimits<Requester>,
-    /// When the last successful check of the password began. Locked during a check.
+    /// When the last successful check of the password began. The mutex is held during a check, so that concurrent
+    /// requests share one.
     checked_at: tokio::sync::Mutex<Option<Instant>>,
 }
 
@@ -129,7 +137,8 @@ impl SignInAttempts {
     }
 }
 
-/// See the module documentation.
+/// Limits the concurrent sign-ins of each upstream account, and pauses them after a refusal, so that the upstream does
+/// not lock the account.
 pub(crate) struct CredentialGuard {
     attempts: Cache<SourceId, Arc<SignInAttempts>>,
     refusals: mpsc::UnboundedSender<RefusedCredentials>,
@@ -147,7 +156,7 @@ impl CredentialGuard {
         (Self { attempts: Cache::new(limits::SOURCES_IN_MEMORY), refusals, clock, metrics }, receiver)
     }
 
-    /// Notes the password that is about to be sent. The refusal of an earlier one does not apply to it.
+    /// Notes the password that is about to be sent. If it differs from the previous one, a pause after a refusal ends.
     pub(crate) fn note_password(&self, source: &SourceId, password: &HeaderValue) {
         let attempts = self.attempts.get_or_default(source);
         let mut state = attempts.state.lock();
@@ -157,8 +166,9 @@ impl CredentialGuard {
         }
     }
 
-    /// Waits until the credentials may be sent. The caller holds the slot until the response is recorded. Fails while
-    /// the credentials count as refused.
+    /// Waits until the concurrency limit allows a request with the account's password. The caller holds the returned
+    /// slot until it has recorded the response. Fails while sign-ins are paused because the upstream has refused the
+    /// password.
     pub(crate) async fn password_slot(
         &self,
         account: &UpstreamAccount,
@@ -184,8 +194,9 @@ impl CredentialGuard {
         Err(UpstreamFault::CredentialsRefused(refusal.answer.status).paused(refusal.until().since(now)))
     }
 
-    /// Finds out whether the password is the cause of a status for one repository. `sign_in` signs in without a
-    /// repository. Concurrent requests share one check, so that a wrong password is sent only once more.
+    /// After an upstream has denied access to a repository, checks whether the password is wrong. `sign_in` must try
+    /// the password without naming that repository. Concurrent requests share one check, so that a wrong password is
+    /// sent only once more.
     pub(super) async fn check_password(
         &self,
         account: &UpstreamAccount,
@@ -207,7 +218,8 @@ impl CredentialGuard {
         result
     }
 
-    /// Notes a repository that has delivered content with the credentials.
+    /// Remembers that content was fetched from `repository` with these credentials, so that it can be used to test the
+    /// password later.
     pub(crate) fn record_repository(&self, account: &UpstreamAccount, repository: &RepositoryName) {
         let attempts = self.attempts.get_or_default(&account.source);
         let [latest, before] = &mut attempts.state.lock().repositories;
@@ -216,15 +228,16 @@ impl CredentialGuard {
         }
     }
 
-    /// Such repositories, to check the password at a registry where only repositories do. Otherwise one invented name would pause
-    /// the account. There are two, because the refused one may be the latest.
+    /// The repositories that have recently delivered content with these credentials. They are used to test the password
+    /// at registries that check it only for a repository. Without that test, the refusal of a nonexistent name would
+    /// look like a wrong password. Two are kept, because the latest may be the one that was just refused.
     pub(super) fn known_repositories(&self, account: &UpstreamAccount) -> impl Iterator<Item = RepositoryName> + use<> {
         let repositories =
             self.attempts.get(&account.source).map(|attempts| attempts.state.lock().repositories.clone());
         repositories.into_iter().flatten().flatten()
     }
 
-    /// Whether requests with the credentials wait for their turn.
+    /// Whether requests are queued because too many others are sending these credentials.
     pub(crate) fn has_queue(&self, source: &SourceId) -> bool {
         self.attempts.get(source).is_some_and(|attempts| attempts.requests.has_queue())
     }
@@ -238,7 +251,8 @@ impl CredentialGuard {
         }
     }
 
-    /// The recent sign-ins of this gateway, for the others.
+    /// Lists the upstream accounts that this gateway has recently signed in with. The list is sent to the other
+    /// gateways.
     pub(crate) fn report(&self, now: Monotonic) -> impl Iterator<Item = SourceStatus> {
         self.attempts.iter().filter_map(move |entry| {
             let (at, group) = entry.1.state.lock().accepted?;
@@ -259,7 +273,8 @@ impl CredentialGuard {
         })
     }
 
-    /// Ends a pause that began before the sign-in that a gateway reports.
+    /// Handles another gateway's report that an upstream has accepted a password. If the upstream refused that password
+    /// here before that time, this gateway's pause of sign-ins ends.
     pub(crate) fn apply(&self, status: &SourceStatus, requested_at: Monotonic) {
         let Some((age, attempts)) = status.signed_in.zip(self.attempts.get(&status.source)) else { return };
         let mut state = attempts.state.lock();
@@ -275,7 +290,7 @@ impl CredentialGuard {
         }
     }
 
-    /// Whether the credentials were accepted so recently that they have hardly changed since.
+    /// Whether the credentials were accepted within `QUIET`, so that they are very likely still valid.
     pub(crate) fn has_just_accepted(&self, account: &UpstreamAccount) -> bool {
         let accepted = self.attempts.get_or_default(&account.source).state.lock().accepted;
         accepted.is_some_and(|(at, _)| self.clock.monotonic().since(at) <= QUIET)
@@ -295,16 +310,17 @@ impl CredentialGuard {
         let now = self.clock.monotonic();
         let mut state = attempts.state.lock();
         let pause = match &state.refusal {
-            // This sign-in was in progress when another one was refused.
+            // Sign-ins are already paused, because a concurrent one was refused first. The pause is not lengthened.
             Some(refusal) if refusal.is_valid(now) => return,
-            Some(refusal) => (refusal.validity * 2).clamp(FIRST_PAUSE, LONGEST_PAUSE),
-            // The request may have had the password before the renewal.
+            Some(refusal) => (refusal.validity * 2).clamp(PASSWORD_PAUSE, PASSWORD_PAUSE_MAX),
+            // The password has just been renewed, and the refused request may still have used the old one.
             None if state.renewed_at.is_some_and(|at| now.since(at) < QUIET) => Duration::from_secs(1),
-            None => FIRST_PAUSE,
+            None => PASSWORD_PAUSE,
         };
         let UpstreamAccount { upstream, group, name, label, .. } = account.clone();
         let refused = RefusedCredentials { upstream, group, name, label, status };
-        // Several upstreams may have these credentials. The gauge names the last one, which `end_pause` resets.
+        // Several upstreams may share these credentials. The "credentials refused" gauge stays set only for the
+        // upstream that was refused last, because `end_pause` clears only that upstream's gauge.
         if let Some(earlier) = state.refusal.replace(Timed { answer: refused.clone(), at: now, validity: pause }) {
             self.metrics.credentials_refused(earlier.answer.upstream, false);
         }
@@ -315,7 +331,7 @@ impl CredentialGuard {
             "the upstream refuses its stored credentials: store new ones with `roadstead upstream update`"
         );
         self.metrics.credentials_refused(account.upstream, true);
-        // The receiver is dropped during shutdown.
+        // Sending fails only during shutdown, when the receiver has been dropped, so the error is ignored.
         let _ = self.refusals.send(refused);
     }
 }

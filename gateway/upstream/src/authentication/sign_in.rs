@@ -1,31 +1,33 @@
-//! Signs in to an upstream, and checks at its `/v2/` what the response of a repository leaves open.
+//! Signs in to an upstream. If the response for a repository is ambiguous, a request for `/v2/` shows whether the
+//! registry is up and accepts the password.
 
 use std::time::Duration;
 
 use http::{HeaderMap, Method, StatusCode};
 use roadstead_base::http_exchange::ReferredBy;
-use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::SourceId;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::limits;
 
-use super::bearer_token::Authorization;
-use super::challenge::{Challenge, SentChallenge};
+use super::bearer_token_and_realm_trust::Authorization;
+use super::parse_challenge::{Challenge, SentChallenge};
 use super::refused_password_backoff::UpstreamAccount;
 use crate::client::{ChallengeKey, Hop, UpstreamClient};
 use crate::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use crate::requests::classify_response::{StatusResponse, is_refusal};
 use crate::requests::deadline::Deadline;
-use crate::requests::redirect::{RedirectChain, is_redirect};
+use crate::requests::redirect_url::{RedirectChain, is_redirect};
 
-/// How long the challenge of a repository is remembered, unless a sign-in by it fails. Longer than tags are valid.
-const CHALLENGE_VALIDITY: Duration = Duration::from_secs(7 * 24 * 3600);
+/// How long the challenge of a repository is remembered, unless answering it fails. This is longer than a cached tag
+/// normally stays fresh, so that revalidating the tag needs no extra round trip for a 401.
+const CHALLENGE_VALIDITY: Duration = Duration::from_hours(7 * 24);
 
 pub(crate) struct SignIn<'a> {
     pub(crate) client: &'a UpstreamClient,
     pub(crate) view: &'a UpstreamView,
-    /// The name at the upstream, with its prefix.
+    /// The repository's name at the upstream, including the path prefix of the upstream's URL.
     pub(crate) repository: &'a RepositoryName,
     pub(crate) deadline: &'a Deadline,
 }
@@ -47,8 +49,9 @@ impl SignIn<'_> {
         format!("repository:{}:pull", self.repository)
     }
 
-    /// Answers the last challenge of the repository, so that the request needs no 401 first. Without an account, that of another
-    /// repository will do: a password is sent only where it was asked for.
+    /// Answers the last challenge of the repository in advance, which saves the round trip for a 401. An anonymous
+    /// upstream may reuse the challenge of another repository. An upstream with an account may not, because a password
+    /// is sent only where it was asked for.
     pub(crate) async fn by_last_challenge(&self) -> Result<Option<Authorization>, UpstreamFault> {
         let of_another = || {
             let last = self.client.anonymous_challenges.get(&self.source_key())?;
@@ -57,7 +60,9 @@ impl SignIn<'_> {
         let Some(challenge) = self.client.challenges.get(&self.key()).or_else(of_another) else { return Ok(None) };
         match self.by_challenge(&challenge, None).await {
             Ok(UpstreamAnswer::Here(authorization)) => Ok(Some(authorization)),
-            // The token endpoint may have moved, or the whole registry is blocked. Its own response shows which.
+            // No token was obtained for the remembered challenge. The token endpoint may have moved, or the whole
+            // registry may be blocked. The request is sent without a token, and the registry's response shows which is
+            // the case.
             Ok(UpstreamAnswer::NotHere(_))
             | Err(UpstreamFault::Status { .. } | UpstreamFault::BadAnswer(_) | UpstreamFault::Connection(_)) => {
                 Ok(None)
@@ -66,7 +71,8 @@ impl SignIn<'_> {
         }
     }
 
-    /// Answers a challenge, and remembers it as long as that works.
+    /// Obtains the `Authorization` header for a challenge. On success, the challenge is remembered for later requests
+    /// to the repository.
     pub(crate) async fn by_challenge(
         &self,
         challenge: &SentChallenge,
@@ -117,14 +123,16 @@ impl SignIn<'_> {
         sign_ins: usize,
     ) -> Result<Option<SentChallenge>, UpstreamFault> {
         let is_outdated = sent.is_some_and(|token| self.is_outdated(token, response.status));
-        // Other repositories count once a new token for this one was refused, and at the target of a redirect.
+        // A challenge may name other repositories too. They are added to the token's scope only if the challenge came
+        // from a redirect target, or if a newly fetched token for this repository alone was refused.
         let with_others = !is_own || sent.is_some_and(|sent| sent.cached_at.is_none());
         let scope = |challenge: &Challenge| challenge.scope_for(self.repository.as_str(), with_others);
         let asks_for_more = |new: &Challenge| sent.is_some_and(|sent| sent.answers.scope != scope(new));
         Ok(match response.challenge.clone().filter(|_| response.status == StatusCode::UNAUTHORIZED) {
             _ if sign_ins > 1 => None,
             Some(Challenge::Basic) if sent.is_some_and(Authorization::is_password) => None,
-            // A fresh token that is invalid was revoked in the meantime.
+            // The challenge is answered if it is the first one, if the token was outdated, or if it asks for another
+            // scope. It is also answered if a new token is called invalid: that token was revoked in the meantime.
             Some(challenge)
                 if sign_ins == 0 || is_outdated || challenge.is_invalid_token() || asks_for_more(&challenge) =>
             {
@@ -146,10 +154,11 @@ impl SignIn<'_> {
         })
     }
 
-    /// Whether a new token may get another status. A token has the access of the time when it was issued.
+    /// Whether the request should be retried with a new token, after the cached `token` got `status`. A token carries
+    /// the permissions from the time when it was issued, which may have changed since.
     fn is_outdated(&self, token: &Authorization, status: StatusCode) -> bool {
         token.cached_at.is_some_and(|at| match status {
-            // Most images that get a 404 do not exist, so not each of them costs a token.
+            // A 404 usually means that the image does not exist, so a new token is not fetched for every 404.
             StatusCode::NOT_FOUND => {
                 token.answers.is_hidden || self.client.clock.monotonic().since(at) >= limits::NOT_HERE_TTL
             }
@@ -157,7 +166,8 @@ impl SignIn<'_> {
         })
     }
 
-    /// Reads a final response. It is "not here" only if the registry itself answers, and accepts the password.
+    /// Classifies a final error response. It means "the upstream does not have this" only if the registry itself sent
+    /// it, and not a proxy or firewall, and if the registry accepts the password.
     pub(crate) async fn check_miss(
         &self,
         response: &StatusResponse,
@@ -172,22 +182,27 @@ impl SignIn<'_> {
                 guard.check_password(&account, Box::pin(self.without_repository(sent, response.status))).await?;
             }
             Some(_) => guard.record(&account, &miss),
-            // A token for a repository need not be valid for `/v2/`, so a challenge is an answer too.
-            None if is_unproven => drop(ping(self.client, self.view, sent, self.deadline).await?),
+            // A proxy may have sent the error, so a request for `/v2/` must confirm that the registry is up. A 401 with
+            // a challenge is enough, because a token for a repository need not be valid for `/v2/`.
+            None if is_unproven => {
+                ping(self.client, self.view, sent, self.deadline).await?;
+            }
             None => {}
         }
         miss
     }
 
-    /// Sends the password to `/v2/`, after the repository has answered it with `status`.
+    /// Checks the password with a request for `/v2/`, after a request for a repository was refused with `status`.
     async fn without_repository(&self, password: &Authorization, status: StatusCode) -> Result<(), UpstreamFault> {
         let Self { client, view, deadline, .. } = *self;
         if ping(client, view, Some(password), deadline).await?.is_some() {
-            // The registry asks for tokens now.
+            // The registry has answered the password with a Bearer challenge, so the remembered Basic challenge is
+            // outdated.
             client.challenges.remove(&self.key());
             return Err(UpstreamFault::of_status(StatusCode::UNAUTHORIZED, None));
         }
-        // If `/v2/` is open to all, it accepts a wrong password too.
+        // If `/v2/` needs no authentication, it also accepts a wrong password. The password is then tested with a
+        // repository that is known to work.
         if status == StatusCode::UNAUTHORIZED && ping(client, view, None, deadline).await?.is_none() {
             let refused = UpstreamFault::CredentialsRefused(status);
             let known = client.guard.known_repositories(&UpstreamAccount::of(view));
@@ -206,7 +221,7 @@ impl SignIn<'_> {
 }
 
 /// Requests `/v2/`, and returns its challenge if it has one. Fails unless a registry answers. `authorization` is sent
-/// only if it is for the upstream's own origin, and only there.
+/// only to the upstream's own origin, and only if that origin asked for it.
 pub(crate) async fn ping(
     client: &UpstreamClient,
     view: &UpstreamView,

@@ -1,4 +1,4 @@
-//! The rate budget and the circuit breakers of each source.
+//! The remaining rate limit and the circuit breakers of each account at an upstream registry.
 //!
 //! A source is a registry together with the identity that the gateway uses there, because registries count by identity.
 //! Each group has its own state for a source: many registries count by repository or project, and a limit that one
@@ -8,8 +8,8 @@
 //!
 //! Once a second, gateways exchange what sources reported (`CircuitBreakers::report`, `CircuitBreakers::apply`). A
 //! received report has the same effect as a response to this gateway, with two differences. It is not passed on,
-//! because reports would circulate and never expire. It is ignored if the source counts the two gateways separately, by
-//! address.
+//! because reports would circulate and never expire. It is ignored if the registry limits by IP address, and the two
+//! gateways have different ones.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +17,7 @@ use std::time::Duration;
 use http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 use roadstead_base::memory::bounded_cache::Cache;
-use roadstead_base::metadata::snapshot::UpstreamView;
-use roadstead_base::metrics::UpstreamMetrics;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::label::Label;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
@@ -31,12 +30,15 @@ use tokio::sync::futures::OwnedNotified;
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
-use super::circuit_breaker::{Admission, BREAKER_PROBE_WAIT, CircuitBreaker, RequestResult, counts_as_failure};
+use super::circuit_breaker::{
+    Admission, Attempt, BREAKER_PROBE_WAIT, CircuitBreaker, RequestResult, counts_as_failure,
+};
 use super::last_failure::LastFailure;
 use super::rate_budget::RateLimitStatus;
 use crate::error::{UpstreamAnswer, UpstreamFault};
+use crate::metrics::UpstreamMetrics;
 
-/// Most sources in one report to the other gateways: about 100 KiB a second.
+/// Most upstream accounts in the status report that a gateway sends to the others each second. That is about 100 KiB.
 pub(crate) const REPORTED_SOURCES_MAX: usize = 1000;
 
 /// The kind of content that a request is for; each kind has its own breaker.
@@ -60,13 +62,16 @@ impl Circuit {
 #[derive(Debug, Default)]
 struct SourceHealth {
     budget: Option<RateLimitStatus>,
-    /// Whether `budget` comes from a response to this gateway.
+    /// Whether the rate limit in `budget` was read from a response to this gateway, and not reported by another
+    /// gateway.
     is_local: bool,
-    /// The identity that the source counts this gateway under, from its last response.
+    /// The account or address that the upstream counts this gateway's requests under, from its last response.
     identity: Option<String>,
-    /// The upstreams with this source, for the gauges. They are few, because they share one address and account.
+    /// The configured upstreams that share this state, so that their gauges can be updated. They are few, because they
+    /// all have the same URL and account.
     upstreams: Vec<UpstreamId>,
-    /// When a connection test of this gateway last worked, or a response closed one of its breakers.
+    /// When the upstream was last found to work again: a connection test succeeded, or a response closed one of its
+    /// circuit breakers.
     recovered_at: Option<Monotonic>,
     blobs: CircuitBreaker,
     manifests: CircuitBreaker,
@@ -95,15 +100,18 @@ fn key(view: &UpstreamView) -> (GroupId, SourceId) {
     (view.pulling_group(), view.source.clone())
 }
 
-/// See the module documentation.
+/// The remaining rate limit and the two circuit breakers (blobs, manifests) of each account at an upstream registry.
+/// Each group has its own.
 pub(crate) struct CircuitBreakers {
     sources: Cache<(GroupId, SourceId), SharedHealth>,
-    /// How much longer this gateway waits than one from which an upstream requested a wait.
+    /// If another gateway reports an upstream's `Retry-After`, this gateway waits that long plus `stagger`, so that the
+    /// gateways do not all retry at once.
     stagger: Duration,
     metrics: UpstreamMetrics,
 }
 
-/// An admitted request. It counts as abandoned if it is dropped without [`RequestGuard::finish`].
+/// A request that the circuit breaker has let through. It counts as abandoned if it is dropped without
+/// [`RequestGuard::finish`].
 pub(crate) struct RequestGuard {
     health: SharedHealth,
     circuit: Circuit,
@@ -118,13 +126,14 @@ impl CircuitBreakers {
         Self { sources: Cache::new(limits::SOURCES_IN_MEMORY), stagger, metrics }
     }
 
-    /// Admits a request, unless the circuit breaker refuses it.
+    /// Asks the upstream's circuit breaker whether a request may be sent. The returned guard records how the request
+    /// ends.
     pub(crate) fn admit(
         &self,
         view: &UpstreamView,
         circuit: Circuit,
         subject: u64,
-        is_resume: bool,
+        attempt: Attempt,
         now: Monotonic,
     ) -> Result<RequestGuard, UpstreamFault> {
         let health = self.sources.get_or_default(&key(view));
@@ -135,7 +144,7 @@ impl CircuitBreakers {
             }
             let breaker = locked.breaker(circuit);
             let before = breaker.level();
-            let admission = breaker.admit(subject, is_resume, now);
+            let admission = breaker.admit(subject, attempt, now);
             if breaker.level() != before {
                 self.metrics.breaker(view.upstream.id, circuit.label(), breaker.level());
             }
@@ -151,24 +160,26 @@ impl CircuitBreakers {
         })
     }
 
-    /// Like [`Self::admit`], but a request for a blob waits up to [`BREAKER_PROBE_WAIT`] while another one probes. A client asks for
-    /// several layers at once, so the first pull after a pause would fail otherwise.
+    /// Asks the circuit breaker whether a request may be sent. While another request probes the half-open breaker, a
+    /// request for a blob waits up to [`BREAKER_PROBE_WAIT`] for the result. A client asks for several layers at once,
+    /// so without this wait the first pull after an outage would fail.
     pub(crate) async fn admit_after_probe(
         &self,
         view: &UpstreamView,
         circuit: Circuit,
         subject: u64,
-        is_resume: bool,
+        attempt: Attempt,
         clock: &dyn Clock,
     ) -> Result<RequestGuard, UpstreamFault> {
-        let admit = || self.admit(view, circuit, subject, is_resume, clock.monotonic());
+        let admit = || self.admit(view, circuit, subject, attempt, clock.monotonic());
         let until = Instant::now() + BREAKER_PROBE_WAIT;
         loop {
             let admitted = admit();
             if admitted.is_ok() || circuit != Circuit::Blobs {
                 return admitted;
             }
-            // The probe may have ended since the refusal.
+            // If the half-open breaker's trial request has just ended, the breaker may have closed, so it is asked
+            // again.
             let Some(ended) = self.blob_probe(view) else { return admit() };
             if timeout_at(until, ended).await.is_err() {
                 return admitted;
@@ -176,7 +187,7 @@ impl CircuitBreakers {
         }
     }
 
-    /// The end of the probe, if a request for a blob probes now.
+    /// If the circuit breaker for blobs is half-open, returns a future that resolves when its trial request ends.
     fn blob_probe(&self, view: &UpstreamView) -> Option<OwnedNotified> {
         let health = self.sources.get(&key(view))?;
         let locked = health.lock();
@@ -188,7 +199,8 @@ impl CircuitBreakers {
         self.sources.get(&key(view)).is_none_or(|health| health.lock().breaker(circuit).level() == 0)
     }
 
-    /// The fault with which a request would be refused now. The call does not count as a request.
+    /// The error with which the circuit breaker would refuse a request now, if any. This call does not change the
+    /// breaker's state.
     pub(crate) fn refusal(&self, view: &UpstreamView, circuit: Circuit, now: Monotonic) -> Option<UpstreamFault> {
         let health = self.sources.get(&key(view))?;
         let mut locked = health.lock();
@@ -196,7 +208,7 @@ impl CircuitBreakers {
         locked.breaker(circuit).refusal(now).filter(|_| !would_wait)
     }
 
-    /// Records the rate budget that a response reports.
+    /// Records the remaining rate limit from the `ratelimit-*` headers of a response.
     pub(crate) fn record_rate_budget(&self, view: &UpstreamView, headers: &HeaderMap, now: Monotonic) {
         let Some(reading) = RateLimitStatus::from_headers(headers, now) else { return };
         self.metrics.rate_budget(view.upstream.id, reading.answer.limit, reading.answer.remaining);
@@ -233,7 +245,7 @@ impl CircuitBreakers {
         );
     }
 
-    /// The sources whose last request failed, each with the time and the fault.
+    /// The upstream accounts whose last request failed, each with the time and the error.
     pub(crate) fn failures(
         &self,
         now: Monotonic,
@@ -247,7 +259,8 @@ impl CircuitBreakers {
         })
     }
 
-    /// The valid rate budgets and waits that sources reported to this gateway, for the other gateways.
+    /// The rate limits and `Retry-After` waits that upstreams have sent to this gateway and that still apply. They are
+    /// passed on to the other gateways.
     pub(crate) fn report(&self, now: Monotonic) -> Vec<SourceStatus> {
         let statuses = self.sources.iter().map(|entry| {
             let ((group, source), health) = &*entry;
@@ -267,9 +280,9 @@ impl CircuitBreakers {
         statuses.filter(SourceStatus::is_news).take(REPORTED_SOURCES_MAX).collect()
     }
 
-    /// Applies the reports of other gateways. `requested_at` is when they were requested. Ages and waits are counted
-    /// from then, so that no report looks newer than it is, and a report of this gateway that comes back changes
-    /// nothing.
+    /// Adopts the rate limits, waits and recoveries that other gateways report. The times in a report are relative, and
+    /// are counted from `requested_at`, when this gateway asked for it. So no report looks newer than it is, and this
+    /// gateway's own report changes nothing when it comes back.
     pub(crate) fn apply(&self, statuses: &[SourceStatus], requested_at: Monotonic, now: Monotonic) {
         for status in statuses {
             let reading = status.rate.as_ref();
@@ -324,13 +337,14 @@ impl CircuitBreakers {
         }
     }
 
-    /// The last rate budget that the upstream has reported.
+    /// What the upstream last reported about its rate limit.
     pub(crate) fn rate_budget(&self, view: &UpstreamView) -> Option<RateLimitStatus> {
         let health = self.sources.get(&key(view))?;
         health.lock().budget.clone()
     }
 
-    /// The validity of a tag that was confirmed at `checked_at`, stretched as the budget shrinks.
+    /// How long a cached tag stays fresh after `checked_at`. This is `validity`, extended if the upstream's rate limit
+    /// is nearly used up.
     pub(crate) fn stretched(
         &self,
         view: &UpstreamView,
@@ -388,7 +402,7 @@ impl RequestGuard {
 
 impl Drop for RequestGuard {
     fn drop(&mut self) {
-        // The time is used for faults only.
+        // The time is a dummy value, because it is read only for failed requests, and not for abandoned ones.
         self.end(RequestResult::Abandoned, Monotonic(0));
     }
 }

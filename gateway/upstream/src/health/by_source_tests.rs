@@ -5,7 +5,7 @@ use std::pin::pin;
 use futures::poll;
 use http::HeaderValue;
 use proptest::prelude::*;
-use roadstead_base::metadata::snapshot::UpstreamCredentials;
+use roadstead_metadata::snapshot::UpstreamCredentials;
 use roadstead_proto::clock::ManualClock;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
@@ -58,7 +58,7 @@ fn wait_status(seconds: u64) -> SourceStatus {
 
 impl CircuitBreakers {
     fn receive_429(&self, retry_after: u64, now: Monotonic) {
-        let guard = self.admit(&view(), Circuit::Manifests, 1, false, now).unwrap();
+        let guard = self.admit(&view(), Circuit::Manifests, 1, Attempt::First, now).unwrap();
         let retry_after = Some(Duration::from_secs(retry_after));
         guard.finish::<()>(&Err(UpstreamFault::RateLimited { retry_after }), now);
     }
@@ -129,7 +129,7 @@ fn a_gateways_own_report_changes_nothing_when_it_comes_back() {
     breakers.apply(&report, at(2), at(2));
     assert_eq!((breakers.effects(at(2)), breakers.report(at(2))), (before, report.clone()));
     // A resumed request succeeds and closes the breaker. The earlier report comes back after that.
-    let guard = breakers.admit(&view(), Circuit::Manifests, 1, true, at(3)).unwrap();
+    let guard = breakers.admit(&view(), Circuit::Manifests, 1, Attempt::Resume, at(3)).unwrap();
     guard.finish(&Ok(UpstreamAnswer::Here(())), at(3));
     breakers.apply(&report, at(2), at(4));
     assert_eq!(breakers.effects(at(4)).1, None);
@@ -139,7 +139,7 @@ fn a_gateways_own_report_changes_nothing_when_it_comes_back() {
 fn a_repeated_report_does_not_open_a_breaker_that_a_response_closed() {
     let breakers = breakers();
     breakers.apply(&[wait_status(30)], NOW, NOW);
-    let guard = breakers.admit(&view(), Circuit::Manifests, 1, true, at(1)).unwrap();
+    let guard = breakers.admit(&view(), Circuit::Manifests, 1, Attempt::Resume, at(1)).unwrap();
     guard.finish(&Ok(UpstreamAnswer::Here(())), at(1));
     // The latency differs, so the same wait seems to end slightly later.
     let again = NOW.after(Duration::from_millis(300));
@@ -169,11 +169,11 @@ fn the_limit_of_one_group_does_not_affect_another() {
     let mut other = view();
     other.upstream.group = GroupId(2);
     let limited = UpstreamFault::RateLimited { retry_after: Some(HOUR) };
-    let guard = breakers.admit(&one, Circuit::Manifests, 0, false, NOW).unwrap();
+    let guard = breakers.admit(&one, Circuit::Manifests, 0, Attempt::First, NOW).unwrap();
     guard.finish(&Err::<UpstreamAnswer<()>, _>(limited), NOW);
     assert!(breakers.refusal(&one, Circuit::Manifests, at(1)).is_some());
     assert!(breakers.refusal(&other, Circuit::Manifests, at(1)).is_none());
-    // The same holds for a wait that another gateway reports.
+    // A wait that another gateway reports for the first group does not affect the other group either.
     breakers.apply(&[wait_status(60)], at(2), at(2));
     assert!(breakers.refusal(&other, Circuit::Manifests, at(3)).is_none());
 }
@@ -215,9 +215,9 @@ proptest! {
                 shuffled.apply(&[statuses[index.index(statuses.len())].clone()], NOW, NOW);
             }
         }
-        statuses.iter().rev().for_each(|status| shuffled.apply(std::slice::from_ref(status), NOW, NOW));
+        for status in statuses.iter().rev() { shuffled.apply(std::slice::from_ref(status), NOW, NOW); }
         let mut all = MergedSources::default();
-        statuses.iter().for_each(|status| all.add(status, Duration::ZERO));
+        for status in statuses.iter() { all.add(status, Duration::ZERO); }
         merged.apply(&all.into_circuits(), NOW, NOW);
         let effects = in_order.effects(at(seconds));
         prop_assert_eq!(shuffled.effects(at(seconds)), effects);
@@ -239,7 +239,7 @@ async fn requests_for_blobs_wait_for_the_result_of_a_probe() {
     let breakers = breakers();
     let view = view();
     let clock = ManualClock::at(Timestamp(0));
-    let request = |blob| breakers.admit_after_probe(&view, Circuit::Blobs, blob, false, &clock);
+    let request = |blob| breakers.admit_after_probe(&view, Circuit::Blobs, blob, Attempt::First, &clock);
     request(0).await.unwrap().finish::<()>(&Err(UpstreamFault::RateLimited { retry_after: None }), clock.monotonic());
     clock.advance(HOUR);
 

@@ -1,4 +1,5 @@
-//! Circuit breaker of an upstream. It opens after a 429 and after consecutive faults. Pure: the time is an argument.
+//! Circuit breaker of an upstream. It opens after a 429 and after consecutive faults. It does no I/O, and takes the
+//! current time as an argument.
 //!
 //! ```text
 //!            faults in a row, or 429                 pause over: one request probes
@@ -8,9 +9,10 @@
 //!      └──────────────────────────────────────── any other answer ─────────────────────────┘
 //! ```
 //!
-//! Only faults of the upstream itself count ([`counts_as_failure`]). "Not here", a refusal or an invalid body show that
-//! it is reachable. If a probe fails for the same subject as an earlier one, the next pause is only for such subjects: a broken
-//! image that is requested often would otherwise win every probe.
+//! Only faults of the upstream itself count ([`counts_as_failure`]). A miss, a refusal or an invalid body shows that
+//! the upstream is reachable. The subject of a request is the content that it asks for. If a probe fails for the same
+//! subject as an earlier probe, the next pause applies only to the subjects of failed probes. Otherwise a broken image
+//! that is requested often would be every probe, and the breaker would never close.
 //!
 //! Gateways share only the waits that an upstream requested, by a 429 or by a `Retry-After` that opened the breaker of
 //! one gateway. Such a wait opens the breakers of all gateways ([`CircuitBreaker::apply_report`]). Fault counts stay
@@ -33,21 +35,22 @@ use roadstead_proto::time::Monotonic;
 
 use crate::error::UpstreamFault;
 
-/// First pause after the breaker opens; it doubles each time. Also the default `Retry-After` for clients.
-const BREAKER_PAUSE: Duration = limits::RETRY_AFTER_DEFAULT;
-/// Longest pause after faults. A registry that recovers is used again within a minute.
-const BREAKER_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Longest time for which the breaker stays open after failed requests. A registry that recovers is used again within a
+/// minute.
+const BREAKER_PAUSE_MAX: Duration = Duration::from_mins(1);
 /// Longest pause after a 429 without `Retry-After`.
-const BREAKER_RATE_LIMITED_MAX: Duration = Duration::from_secs(5 * 60);
-/// How long to wait while another request probes.
+const BREAKER_RATE_LIMITED_MAX: Duration = Duration::from_mins(5);
+/// How long other requests wait for the result of a half-open breaker's trial request.
 pub(super) const BREAKER_PROBE_WAIT: Duration = Duration::from_secs(1);
-/// Most subjects of failed probes that are remembered.
+/// The breaker remembers which content its failed trial requests (probes) asked for. This is the size limit of that
+/// list.
 const FAILED_PROBES_MAX: usize = 16;
 
 /// Whether a fault shows that the upstream is down or requests a pause.
 pub fn counts_as_failure(fault: &UpstreamFault) -> bool {
     match fault {
-        // A closed address counts like an unknown host. The pauses would otherwise show which names the internal network has.
+        // A forbidden address opens the breaker just as an unknown host does. Otherwise users could tell from the
+        // breaker's state which names exist in the internal network.
         UpstreamFault::Connection(_)
         | UpstreamFault::ForbiddenAddress(_)
         | UpstreamFault::Timeout(_)
@@ -58,40 +61,60 @@ pub fn counts_as_failure(fault: &UpstreamFault) -> bool {
     }
 }
 
-/// How an admitted request ended.
+/// The outcome of a request that the circuit breaker has let through.
 #[derive(Debug, Clone)]
 pub enum RequestResult {
-    /// Any result that does not count as a fault of the upstream.
+    /// The upstream responded, or the request failed in a way that does not indicate an outage.
     Answered,
-    /// A fault that counts ([`counts_as_failure`]).
+    /// An error that indicates an outage or a rate limit of the upstream ([`counts_as_failure`]).
     Fault(UpstreamFault),
     /// The request was dropped before it ended.
     Abandoned,
 }
 
-/// Permission to send one request.
+/// Whether a request is a new one, or resumes an interrupted download.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Attempt {
+    First,
+    /// The request continues a running download, which has a retry budget of its own. The circuit breaker never refuses
+    /// it, and closes if it succeeds.
+    Resume,
+}
+
+/// Which requests an open circuit breaker refuses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum PauseScope {
+    All,
+    /// The breaker refuses only requests for content whose trial request (probe) has failed. A request for other
+    /// content may become the next probe at once.
+    FailedProbes,
+}
+
+/// The circuit breaker's permission to send one request. It is handed back with the request's result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Admission {
     generation: u64,
     probe: bool,
-    /// Hash of the requested content. Errors and timeouts for a single subject are no outage.
+    /// Hash of the requested content. Server errors and timeouts open the breaker only if they occur for more than one
+    /// manifest or blob.
     subject: u64,
 }
 
-/// A circuit breaker; see the module documentation.
+/// The circuit breaker of an upstream. It stops requests for a while after a 429, or after consecutive failures.
 #[derive(Debug, Clone, Default)]
 pub struct CircuitBreaker {
     state: BreakerState,
     /// Incremented each time the breaker opens or closes. Results of requests from an earlier generation are ignored.
     generation: u64,
-    /// Number of times it opened since it last closed.
+    /// How often the breaker has opened since it was last closed. The pause grows with this number.
     openings: u32,
-    /// The subjects whose probes have failed since then.
+    /// Hashes of the content for which a trial request (probe) has failed since the breaker was last closed.
     failed_probes: Vec<u64>,
-    /// The end of the wait that the upstream requested from this gateway, and the status of that response.
+    /// When the wait ends that the upstream demanded of this gateway (429 or `Retry-After`), and the status of that
+    /// response.
     requested_wait: Option<(Monotonic, StatusCode)>,
-    /// End of the latest wait that was applied, from the upstream or from another gateway. A repeated report of it
-    /// changes nothing.
+    /// The end of the latest `Retry-After` wait that this breaker has applied, whether it came from the upstream or
+    /// from another gateway. It is kept so that a repeated report of the same wait is ignored.
     applied_until: Monotonic,
 }
 
@@ -99,16 +122,15 @@ pub struct CircuitBreaker {
 enum BreakerState {
     Closed {
         faults: u32,
-        /// Subject of the first fault.
+        /// Hash of the content that the first of the consecutive failed requests asked for.
         first_subject: u64,
-        /// Whether the faults had different subjects.
+        /// Whether the consecutive failed requests asked for more than one manifest or blob.
         subjects_differ: bool,
     },
     Open {
         pause: Timed<UpstreamFault>,
         probing: bool,
-        /// Whether the pause is only for the subjects of failed probes, so that any other one may probe at once.
-        admits_others: bool,
+        scope: PauseScope,
     },
 }
 
@@ -119,7 +141,7 @@ impl Default for BreakerState {
 }
 
 impl CircuitBreaker {
-    /// Value of the gauge: 0 closed, 1 half-open, 2 open.
+    /// The breaker's state as a number for the metrics: 0 closed, 1 half-open, 2 open.
     pub fn level(&self) -> u64 {
         match self.state {
             BreakerState::Closed { .. } => 0,
@@ -128,37 +150,38 @@ impl CircuitBreaker {
         }
     }
 
-    /// Whether it is half-open.
+    /// Whether the breaker is half-open: one request is testing the upstream.
     pub fn is_probing(&self) -> bool {
         matches!(self.state, BreakerState::Open { probing: true, .. })
     }
 
-    /// Whether every request would be refused now.
+    /// The fault with which every request would be refused now, if there is one.
     pub fn refusal(&self, now: Monotonic) -> Option<UpstreamFault> {
-        self.refusal_of(false, now)
+        self.refusal_of(None, now)
     }
 
-    fn refusal_of(&self, has_failed_before: bool, now: Monotonic) -> Option<UpstreamFault> {
+    fn refusal_of(&self, subject: Option<u64>, now: Monotonic) -> Option<UpstreamFault> {
+        let has_failed_before = subject.is_some_and(|subject| self.failed_probes.contains(&subject));
         match &self.state {
-            BreakerState::Open { pause, probing, admits_others }
-                if *probing || (pause.is_valid(now) && (has_failed_before || !admits_others)) =>
+            BreakerState::Open { pause, probing, scope }
+                if *probing || (pause.is_valid(now) && (has_failed_before || *scope == PauseScope::All)) =>
             {
-                // The result of the probe is known soon, so the other requests get a short retry time.
+                // Refused requests are told to retry when the pause ends. While a trial request runs, they get a short
+                // wait, because its result is known soon.
                 Some(pause.answer.clone().paused(pause.until().since(now).max(BREAKER_PROBE_WAIT)))
             }
             _ => None,
         }
     }
 
-    /// Admits a request. `is_resume` marks a request that continues a running download, which has a retry budget of its
-    /// own. It is never refused, and its success closes the breaker like that of a probe.
+    /// Decides whether a request may be sent. `subject` is a hash of the content that it asks for.
     ///
     /// # Errors
     /// While the breaker is open, and while another request probes.
-    pub fn admit(&mut self, subject: u64, is_resume: bool, now: Monotonic) -> Result<Admission, UpstreamFault> {
+    pub fn admit(&mut self, subject: u64, attempt: Attempt, now: Monotonic) -> Result<Admission, UpstreamFault> {
         let mut probe = false;
-        if !is_resume {
-            if let Some(refused) = self.refusal_of(self.failed_probes.contains(&subject), now) {
+        if attempt == Attempt::First {
+            if let Some(refused) = self.refusal_of(Some(subject), now) {
                 return Err(refused);
             }
             if let BreakerState::Open { probing, .. } = &mut self.state {
@@ -180,7 +203,7 @@ impl CircuitBreaker {
             (RequestResult::Answered, BreakerState::Open { .. }) => {
                 *self = Self { generation: self.generation + 1, applied_until: self.applied_until, ..Self::default() };
             }
-            // The next request may probe.
+            // The trial request of the half-open breaker was cancelled, so the next request takes its place.
             (RequestResult::Abandoned, BreakerState::Open { probing, .. }) if admission.probe => *probing = false,
             (RequestResult::Abandoned, _) => {}
             (RequestResult::Fault(fault), BreakerState::Open { .. }) if admission.probe => {
@@ -190,9 +213,11 @@ impl CircuitBreaker {
                 if !has_failed_before && self.failed_probes.len() < FAILED_PROBES_MAX {
                     self.failed_probes.push(admission.subject);
                 }
-                self.open(fault, is_of_subject && has_failed_before, now);
+                let scope = if is_of_subject && has_failed_before { PauseScope::FailedProbes } else { PauseScope::All };
+                self.open(fault, scope, now);
             }
-            // The failure of a `is_resume` request is expected while the breaker is open.
+            // Only the resumption of a download is sent while the breaker is open. Its failure is expected, and changes
+            // nothing.
             (RequestResult::Fault(_), BreakerState::Open { .. }) => {}
             (RequestResult::Fault(fault), BreakerState::Closed { faults, first_subject, subjects_differ }) => {
                 if *faults == 0 {
@@ -204,44 +229,48 @@ impl CircuitBreaker {
                     && (*subjects_differ
                         || matches!(fault, UpstreamFault::Connection(_) | UpstreamFault::ForbiddenAddress(_)));
                 if is_threshold_reached || matches!(fault, UpstreamFault::RateLimited { .. }) {
-                    self.open(fault, false, now);
+                    self.open(fault, PauseScope::All, now);
                 }
             }
         }
     }
 
-    /// The remaining wait that the upstream requested from this gateway, and the status of that response.
+    /// How much is left of the wait that the upstream demanded of this gateway (429 or `Retry-After`), and the status
+    /// of that response.
     pub fn requested_wait(&self, now: Monotonic) -> Option<(Duration, StatusCode)> {
         let (until, status) = self.requested_wait.filter(|(until, _)| now < *until)?;
         Some((until.since(now), status))
     }
 
-    /// Applies a wait that the upstream requested from another gateway. This gateway waits longer by `stagger`.
+    /// Opens the breaker because the upstream told another gateway to wait until `until`. This gateway adds `stagger`
+    /// to the wait, so that the gateways do not all retry at once.
     pub fn apply_report(&mut self, until: Monotonic, status: StatusCode, stagger: Duration, now: Monotonic) {
         if until <= now || until <= self.applied_until {
             return;
         }
         let delayed_until = until.after(stagger);
         match &mut self.state {
-            // The result of a probe in progress decides whether the breaker closes.
-            BreakerState::Open { pause, admits_others, .. } => {
+            // An open breaker only has its pause extended. If a trial request is running, its result still decides
+            // whether the breaker closes.
+            BreakerState::Open { pause, scope, .. } => {
                 pause.validity = pause.validity.max(delayed_until.since(pause.at));
-                *admits_others = false;
+                *scope = PauseScope::All;
             }
-            // A response closed the breaker although this wait was known. The end of a wait is only accurate to about a
-            // second.
+            // The reported wait was already applied, and a successful response has closed the breaker since. A margin
+            // is allowed, because the reported end of a wait is only accurate to about a second.
             BreakerState::Closed { .. } if until <= self.applied_until.after(BREAKER_PROBE_WAIT) => return,
             BreakerState::Closed { .. } => {
                 let answer = UpstreamFault::of_status(status, None);
                 let pause = Timed { answer, at: now, validity: delayed_until.since(now) };
-                self.state = BreakerState::Open { pause, probing: false, admits_others: false };
+                self.state = BreakerState::Open { pause, probing: false, scope: PauseScope::All };
                 self.generation += 1;
             }
         }
         self.applied_until = until;
     }
 
-    /// Lets the next request probe, because the upstream answered elsewhere at `at`. A wait that it requested stays.
+    /// Ends the pause of an open breaker early, because a connection test or another gateway reached the upstream at
+    /// `at`. The next request is then sent as a trial. A wait that the upstream requested is not shortened.
     pub fn apply_recovery(&mut self, at: Monotonic) {
         if let BreakerState::Open { pause, .. } = &mut self.state
             && self.applied_until <= at
@@ -250,12 +279,12 @@ impl CircuitBreaker {
         }
     }
 
-    fn open(&mut self, fault: UpstreamFault, admits_others: bool, now: Monotonic) {
+    fn open(&mut self, fault: UpstreamFault, scope: PauseScope, now: Monotonic) {
         let max_backoff = match fault {
             UpstreamFault::RateLimited { .. } => BREAKER_RATE_LIMITED_MAX,
             _ => BREAKER_PAUSE_MAX,
         };
-        let backoff = BREAKER_PAUSE.saturating_mul(1 << self.openings.min(16)).min(max_backoff);
+        let backoff = limits::RETRY_AFTER_DEFAULT.saturating_mul(1 << self.openings.min(16)).min(max_backoff);
         let pause = fault.retry_after().map_or(backoff, |requested_wait| {
             requested_wait.clamp(BREAKER_PROBE_WAIT, limits::BREAKER_RETRY_AFTER_MAX)
         });
@@ -272,12 +301,14 @@ impl CircuitBreaker {
             until = until.max(pause.until());
         }
         let pause = Timed { answer: fault, at: now, validity: until.since(now) };
-        // A wait that the upstream has requested is for all subjects.
-        let admits_others = admits_others && self.applied_until <= now;
-        self.state = BreakerState::Open { pause, probing: false, admits_others };
+        // While a wait that the upstream demanded (429 or `Retry-After`) lasts, the breaker refuses requests for all
+        // content.
+        let scope = if self.applied_until <= now { scope } else { PauseScope::All };
+        self.state = BreakerState::Open { pause, probing: false, scope };
         self.generation += 1;
-        // The next probe may come at once, so its pause must not be longer.
-        self.openings += u32::from(!admits_others);
+        // Only an opening that blocks all requests lengthens the next pause. One that blocks only certain content does
+        // not.
+        self.openings += u32::from(scope == PauseScope::All);
     }
 }
 

@@ -24,7 +24,7 @@ fn at(seconds: u64) -> Monotonic {
 
 impl CircuitBreaker {
     fn request(&mut self, subject: u64, result: RequestResult, now: Monotonic) {
-        let admission = self.admit(subject, false, now).unwrap();
+        let admission = self.admit(subject, Attempt::First, now).unwrap();
         self.record(admission, result, now);
     }
 
@@ -88,7 +88,7 @@ fn faults_of_one_subject_open_the_breaker_only_if_the_connection_failed() {
 #[test]
 fn an_open_breaker_returns_the_fault_and_the_remaining_time() {
     let mut breaker = CircuitBreaker::opened_by(&limited(Some(30)));
-    let refused = breaker.admit(1, false, at(12)).unwrap_err();
+    let refused = breaker.admit(1, Attempt::First, at(12)).unwrap_err();
     assert_eq!(refused, limited(Some(30)).paused(Duration::from_secs(18)));
 }
 
@@ -124,9 +124,9 @@ fn the_pause_follows_retry_after_or_doubles_up_to_a_limit() {
 fn a_broken_image_that_wins_the_probes_does_not_keep_the_breaker_open() {
     let mut breaker = CircuitBreaker::opened_by(&status(503));
     breaker.request(7, RequestResult::Fault(status(500)), at(5));
-    assert!(breaker.admit(8, false, at(6)).is_err(), "the outage may continue");
+    assert!(breaker.admit(8, Attempt::First, at(6)).is_err(), "the outage may continue");
     breaker.request(7, RequestResult::Fault(status(500)), at(15));
-    assert!(breaker.admit(7, false, at(16)).is_err());
+    assert!(breaker.admit(7, Attempt::First, at(16)).is_err());
     breaker.request(8, RequestResult::Answered, at(16));
     assert_eq!(breaker.level(), 0);
 }
@@ -134,12 +134,12 @@ fn a_broken_image_that_wins_the_probes_does_not_keep_the_breaker_open() {
 #[test]
 fn a_half_open_breaker_admits_one_probe() {
     let mut breaker = CircuitBreaker::opened_by(&down());
-    let probe = breaker.admit(1, false, at(5)).unwrap();
+    let probe = breaker.admit(1, Attempt::First, at(5)).unwrap();
     assert_eq!(breaker.level(), 1);
-    let refused = breaker.admit(2, false, at(5)).unwrap_err();
+    let refused = breaker.admit(2, Attempt::First, at(5)).unwrap_err();
     assert_eq!(refused.retry_after(), Some(BREAKER_PROBE_WAIT), "the probe ends soon");
     breaker.record(probe, RequestResult::Abandoned, at(5));
-    let probe = breaker.admit(2, false, at(5)).unwrap();
+    let probe = breaker.admit(2, Attempt::First, at(5)).unwrap();
     breaker.record(probe, RequestResult::Answered, at(6));
     assert_eq!(breaker.level(), 0);
     breaker.request(3, RequestResult::Fault(down()), at(6));
@@ -149,7 +149,7 @@ fn a_half_open_breaker_admits_one_probe() {
 #[test]
 fn results_of_requests_from_before_the_opening_are_ignored() {
     let mut breaker = CircuitBreaker::default();
-    let early = breaker.admit(1, false, START).unwrap();
+    let early = breaker.admit(1, Attempt::First, START).unwrap();
     breaker.request(2, RequestResult::Fault(limited(Some(60))), START);
     breaker.record(early, RequestResult::Answered, at(1));
     assert_eq!(breaker.level(), 2);
@@ -158,10 +158,10 @@ fn results_of_requests_from_before_the_opening_are_ignored() {
 #[test]
 fn resumed_downloads_are_never_refused_and_their_success_closes_the_breaker() {
     let mut breaker = CircuitBreaker::opened_by(&down());
-    let resumed = breaker.admit(1, true, at(1)).unwrap();
+    let resumed = breaker.admit(1, Attempt::Resume, at(1)).unwrap();
     breaker.record(resumed, RequestResult::Fault(down()), at(1));
     assert!(breaker.refusal(at(5)).is_none(), "its failure does not extend the pause");
-    let resumed = breaker.admit(1, true, at(2)).unwrap();
+    let resumed = breaker.admit(1, Attempt::Resume, at(2)).unwrap();
     breaker.record(resumed, RequestResult::Answered, at(2));
     assert_eq!(breaker.level(), 0);
 }
@@ -183,7 +183,8 @@ proptest! {
         let mut now = START;
         for (action, subject, seconds) in steps {
             now = now.after(Duration::from_secs(seconds));
-            let Ok(admission) = breaker.admit(subject, action == 5, now) else { continue };
+            let attempt = if action == 5 { Attempt::Resume } else { Attempt::First };
+            let Ok(admission) = breaker.admit(subject, attempt, now) else { continue };
             let result = match action {
                 0 => RequestResult::Answered,
                 1 => RequestResult::Abandoned,

@@ -1,6 +1,8 @@
-//! The upstreams that fail at any gateway of the cluster. `doctor`, `upstream list` and `cache explain` all read them here.
+//! The upstreams that fail at any gateway of the cluster. The commands `doctor`, `upstream list` and `image explain`
+//! show them.
 //!
-//! Gateways send their failures with each keep-alive. Without the metadata, a gateway knows only its own and the last that it received.
+//! Gateways send their failures to the metadata store with each heartbeat. While that store is unreachable, a gateway
+//! knows only its own and the last that it received.
 
 use std::sync::Arc;
 
@@ -13,22 +15,24 @@ use roadstead_proto::time::Monotonic;
 
 use crate::UpstreamClient;
 
-/// See the module documentation.
+/// Combines the upstream failures that this gateway has seen with those that the other gateways report.
 pub struct ClusterFailures {
     gateway: String,
     client: Arc<UpstreamClient>,
     clock: Arc<dyn Clock>,
-    /// The failing sources of other gateways, and the time from which their ages count.
+    /// The upstream failures that other gateways have reported, and the time of that report. The age of each failure is
+    /// relative to that time.
     sources: ArcSwap<(Vec<SourceStatus>, Monotonic)>,
 }
 
-/// The failing sources at one time.
+/// The upstream accounts whose last request or sign-in has failed at some gateway, as known at one moment.
 #[derive(Debug)]
 pub struct FailingSources(Vec<SourceStatus>);
 
 impl FailingSources {
-    /// The failure of an upstream for the groups that `includes` accepts. The requests of other groups stay unknown. So do the
-    /// refused credentials of their upstreams: a group could otherwise guess them by storing each guess.
+    /// The most relevant failure of an upstream, among the requests of the groups that `includes` accepts. Refused
+    /// credentials are reported only if they are those of the upstream's own group. Otherwise a group could guess
+    /// another group's password by storing each guess and checking for a failure.
     pub fn of(&self, upstream: &Upstream, includes: impl Fn(GroupId) -> bool) -> Option<SourceFailure> {
         let source = upstream.source();
         let of_source = self.0.iter().filter(|status| status.source == source);
@@ -45,24 +49,26 @@ impl ClusterFailures {
         Self { gateway, client, clock, sources: ArcSwap::default() }
     }
 
-    /// Adds the failures of this gateway to its report.
+    /// Adds the upstream failures that this gateway has seen to the report that it sends with its heartbeat.
     pub fn add_to(&self, report: &mut Report) {
         report.circuits.extend(self.client.failing_sources(&self.gateway));
     }
 
-    /// Takes the failures from the response to the report of `reported_at`.
+    /// Stores the upstream failures that other gateways have seen. `fleet` is the response to the heartbeat that this
+    /// gateway sent at `reported_at`.
     pub fn apply(&self, fleet: &Fleet, reported_at: Monotonic) {
         let is_of_other =
             |status: &&SourceStatus| status.failure.as_ref().is_some_and(|failure| failure.gateway != self.gateway);
         self.sources.store(Arc::new((fleet.circuits.iter().filter(is_of_other).cloned().collect(), reported_at)));
     }
 
-    /// The sources whose last request or sign-in failed at a gateway.
+    /// The upstream accounts whose last request or sign-in failed at a gateway.
     pub fn sources(&self) -> FailingSources {
         let reported = self.sources.load_full();
         let (of_others, reported_at) = &*reported;
         let ago = self.clock.monotonic().since(*reported_at);
-        // The other gateways withdraw a failure only when they have heard of a later success here.
+        // A failure that another gateway reports is left out if this gateway has used the upstream successfully since.
+        // The other gateway keeps reporting the failure until it learns of that success.
         let successes = self.client.source_statuses();
         let current = of_others.iter().filter_map(|status| {
             let mut failure = status.failure.clone()?;

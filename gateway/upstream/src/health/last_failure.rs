@@ -1,4 +1,5 @@
-//! Whether the last request to a source failed. Commands show it; unlike the circuit breaker, it pauses nothing. Pure.
+//! Remembers whether the last request to an upstream failed, so that status commands can show it. Unlike the circuit
+//! breaker, this blocks no requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,28 +10,32 @@ use roadstead_proto::time::Monotonic;
 use crate::error::UpstreamFault;
 
 /// How long a failure is shown if no further request is sent.
-const SHOWN_FOR: Duration = Duration::from_secs(15 * 60);
+const SHOWN_FOR: Duration = Duration::from_mins(15);
 
-/// By circuit: an answer to a request for a manifest does not show that blobs can be downloaded.
+/// The last failure of an upstream, kept separately for manifests and blobs: a successful manifest request does not
+/// show that blobs can be downloaded.
 #[derive(Debug, Default)]
 pub(super) struct LastFailure(BTreeMap<&'static str, Timed<UpstreamFault>>);
 
 impl LastFailure {
-    /// Records the end of a request: its fault, or `None` for an answer.
+    /// Records how a request ended. `fault` is its error, or `None` if the upstream responded normally.
     pub(crate) fn record(&mut self, circuit: &'static str, fault: Option<&UpstreamFault>, now: Monotonic) {
         match fault {
-            // The request was not sent.
+            // An error that arises in this gateway says nothing about the upstream.
             Some(fault) if fault.is_own() || matches!(fault, UpstreamFault::Paused { .. }) => {}
-            // A denial applies to one image. The credential guard knows how long credentials are refused.
+            // A success, a denial or a problem with credentials clears the last failure. The denial of one image is no
+            // outage, and problems with credentials are reported separately, by `CredentialGuard` and `Passwords`.
             None
             | Some(UpstreamFault::Denied(_) | UpstreamFault::CredentialsRefused(_) | UpstreamFault::NotRenewed(_)) => {
-                drop(self.0.remove(circuit))
+                self.0.remove(circuit);
             }
-            Some(fault) => drop(self.0.insert(circuit, Timed { answer: fault.clone(), at: now, validity: SHOWN_FOR })),
+            Some(fault) => {
+                self.0.insert(circuit, Timed { answer: fault.clone(), at: now, validity: SHOWN_FOR });
+            }
         }
     }
 
-    /// Forgets the failures up to the time when the source worked again.
+    /// Forgets the failures that happened up to `at`, the time at which the upstream was found to work again.
     pub(super) fn apply_recovery(&mut self, at: Monotonic) {
         self.0.retain(|_, failure| failure.at > at);
     }

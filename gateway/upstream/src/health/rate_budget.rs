@@ -1,4 +1,4 @@
-//! The rate budget that an upstream reports, and its effect on validity. Pure.
+//! The rate limit that an upstream reports. As it runs out, cached tags stay valid for longer. This module does no I/O.
 //!
 //! Docker Hub sends `ratelimit-limit: 100;w=21600`, `ratelimit-remaining: 20;w=21600` and `docker-ratelimit-source`
 //! with responses to GET and HEAD of manifests. Without these headers no limit is assumed: paid accounts have none.
@@ -20,32 +20,30 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::fleet::RateReading;
 use roadstead_proto::time::Monotonic;
 
-/// Validity stretches when less than this part of the budget is left. Of Docker Hub's 100 requests in six hours, that
-/// leaves 25 for the cold pulls of a fleet.
+/// Cached tags stay fresh for longer once less than this percentage of the rate limit is left. Of Docker Hub's 100
+/// requests in six hours, that leaves 25 for images that are not cached.
 const BUDGET_LOW_PERCENT: u64 = 25;
-/// Largest factor while some budget is left: a day becomes four.
+/// The largest factor by which cached tags stay fresh for longer as the upstream's rate limit runs low: one day becomes
+/// four. It does not apply once the limit is used up.
 const BUDGET_STRETCH_MAX: u32 = 4;
-/// The window of a budget without one: that of Docker Hub.
-const BUDGET_WINDOW_DEFAULT: Duration = Duration::from_secs(6 * 3600);
-/// Longest accepted window, because a used-up budget stretches validity until the window ends.
-const BUDGET_WINDOW_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// The rate budget that a response reports.
+/// An upstream's rate limit and what is left of it, from the `ratelimit-*` headers of a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RateBudget {
-    /// Requests per window, if the response has it.
+    /// The number of requests that the upstream allows in each time window, if the response states it.
     pub limit: Option<u64>,
-    /// Requests left.
+    /// The number of requests that the upstream still allows in the current time window.
     pub remaining: u64,
-    /// The identity that the upstream counts by: an account or an address.
+    /// What the upstream applies the limit to: an account or an IP address (header `docker-ratelimit-source`).
     pub identity: Option<String>,
 }
 
-/// A budget is valid for the window in which requests are counted.
+/// An upstream's remaining rate limit, and the time when it was reported. It is valid for the length of the upstream's
+/// counting window.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RateLimitStatus {
     pub answer: RateBudget,
-    /// When the upstream reported it.
+    /// When the upstream reported this state of its rate limit.
     pub at: Monotonic,
     pub validity: Duration,
 }
@@ -59,34 +57,35 @@ impl RateLimitStatus {
         now < self.until()
     }
 
-    /// Reads the headers. `None` if they report no budget.
+    /// Reads the `ratelimit-*` headers of a response. `None` if `ratelimit-remaining` is missing or invalid.
     pub fn from_headers(headers: &HeaderMap, now: Monotonic) -> Option<Self> {
         let text = |name: &str| headers.get(name)?.to_str().ok();
         let (remaining, window) = parse_quota(text("ratelimit-remaining")?)?;
         let limit = text("ratelimit-limit").and_then(parse_quota);
-        let window = window.or(limit.and_then(|(_, window)| window)).unwrap_or(BUDGET_WINDOW_DEFAULT);
+        let window = window.or(limit.and_then(|(_, window)| window)).unwrap_or(limits::RATE_WINDOW_DEFAULT);
         let identity = text("docker-ratelimit-source").filter(|identity| identity.len() <= limits::NAME_MAX);
         let answer =
             RateBudget { limit: limit.map(|(limit, _)| limit), remaining, identity: identity.map(str::to_owned) };
-        Some(Self { answer, at: now, validity: window.min(BUDGET_WINDOW_MAX) })
+        Some(Self { answer, at: now, validity: window.min(limits::RATE_WINDOW_MAX) })
     }
 
-    /// Converts a reading of another gateway, whose age is relative to `now`. `None` if its window has ended.
+    /// Converts the rate limit that another gateway has reported. The age in the report is relative to `now`. `None` if
+    /// the limit's time window has ended.
     pub fn from_reading(reading: &RateReading, identity: Option<String>, now: Monotonic) -> Option<Self> {
         let answer = RateBudget { limit: reading.limit, remaining: reading.remaining, identity };
-        let validity = reading.window.min(BUDGET_WINDOW_MAX);
+        let validity = reading.window.min(limits::RATE_WINDOW_MAX);
         (reading.age < validity).then_some(Self { answer, at: now.before(reading.age), validity })
     }
 
-    /// Converts the reading for other gateways. `None` if its window has ended.
+    /// Converts this rate limit to the form that is sent to other gateways. `None` if its time window has ended.
     pub fn to_reading(&self, now: Monotonic) -> Option<RateReading> {
         let RateBudget { limit, remaining, .. } = self.answer;
         self.is_valid(now).then(|| RateReading { limit, remaining, window: self.validity, age: now.since(self.at) })
     }
 
-    /// Whether this reading replaces `other`, because it is newer. Of two readings with the same time, every gateway
-    /// takes the one with less left. If the budget is used up, its first reading counts: with each later one, the end of its
-    /// window would move, and no tag would be checked any more.
+    /// Whether this reading of a rate limit is newer than `other` and replaces it. Of two readings with the same time,
+    /// every gateway takes the one with fewer requests left. While no requests are left, the first reading that said so
+    /// is kept. Otherwise each later reading would move the end of the window, and tags would never be revalidated.
     pub fn supersedes(&self, other: &Self) -> bool {
         if self.answer.remaining == 0 && other.answer.remaining == 0 && self.at < other.at.after(other.validity * 2) {
             return false;
@@ -96,7 +95,7 @@ impl RateLimitStatus {
         rank(self) > rank(other)
     }
 
-    /// Whether the rest of the budget is for clients.
+    /// Whether so little of the upstream's rate limit is left that it should be kept for the pulls of clients.
     pub fn is_low(&self, now: Monotonic) -> bool {
         let limit = self.answer.limit.unwrap_or(0);
         self.is_valid(now)
@@ -104,8 +103,9 @@ impl RateLimitStatus {
                 || u128::from(self.answer.remaining) * 100 < u128::from(limit) * u128::from(BUDGET_LOW_PERCENT))
     }
 
-    /// How long a tag that was confirmed at `checked_at` counts as fresh, if its upstream's own validity is `validity`.
-    /// The result is never shorter than `validity`. A reading from a window that has ended has no effect.
+    /// How long a cached tag counts as fresh after the upstream confirmed it at `checked_at`. This is at least the
+    /// configured `validity`, and longer if the rate limit is nearly used up. Once the limit's time window has ended,
+    /// it is just `validity`.
     pub fn stretched(&self, validity: Duration, checked_at: Monotonic, now: Monotonic) -> Duration {
         if !self.is_valid(now) {
             return validity;
@@ -167,8 +167,8 @@ mod tests {
                 &[("ratelimit-remaining", "7"), ("ratelimit-limit", "9;w=60")][..],
                 Some((Some(9), 7, Duration::from_secs(60))),
             ),
-            (&[("ratelimit-remaining", "7;w=0")][..], Some((None, 7, BUDGET_WINDOW_DEFAULT))),
-            (&[("ratelimit-remaining", "7;w=99999999999")][..], Some((None, 7, BUDGET_WINDOW_MAX))),
+            (&[("ratelimit-remaining", "7;w=0")][..], Some((None, 7, limits::RATE_WINDOW_DEFAULT))),
+            (&[("ratelimit-remaining", "7;w=99999999999")][..], Some((None, 7, limits::RATE_WINDOW_MAX))),
             (
                 &[("ratelimit-remaining", "7;w=60"), ("ratelimit-limit", "x")][..],
                 Some((None, 7, Duration::from_secs(60))),

@@ -1,5 +1,6 @@
-//! Passwords of Amazon ECR: `GetAuthorizationToken`, after `AssumeRole` if there is a role. `object_store` signs the requests, and finds
-//! the identity of the machine: in the environment, a web identity, a container's endpoint, or the instance's metadata.
+//! Obtains passwords for Amazon ECR by calling `GetAuthorizationToken`, after `AssumeRole` if a role is configured. The
+//! crate `object_store` signs the requests. It also finds the machine's AWS credentials: in the environment, a web
+//! identity token, the container's credential endpoint, or the instance metadata.
 
 use std::error::Error;
 use std::time::Duration;
@@ -9,14 +10,15 @@ use base64::engine::general_purpose::STANDARD;
 use http::header::CONTENT_TYPE;
 use object_store::aws::{AmazonS3ConfigKey, AwsAuthorizer, AwsCredential};
 use object_store::client::HttpRequest;
+use roadstead_base::config::variable;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::ecr_region;
 
-use super::cloud_api::{CloudApi, Login, Renewed, form, text, variable, with_body};
+use super::cloud_api::{CloudApi, Login, Renewed, form, text, with_body};
 
-const USUAL_LIFETIME: Duration = Duration::from_secs(12 * 3600);
+const USUAL_LIFETIME: Duration = Duration::from_hours(12);
 
-/// The URLs of the services that belong to a registry (AWS General Reference, "Service endpoints").
+/// The URLs of the ECR and STS APIs for an ECR registry (AWS General Reference, "Service endpoints").
 #[derive(Debug, PartialEq, Eq)]
 struct Endpoints {
     ecr: String,
@@ -24,7 +26,8 @@ struct Endpoints {
 }
 
 impl Endpoints {
-    /// A registry's address for IPv6 or FIPS selects the same kind of endpoints, and so do the variables of the AWS SDKs.
+    /// Chooses the API endpoints for the registry at `host`. They are dual-stack or FIPS endpoints if `host` is one, or
+    /// if the environment variables of the AWS SDKs ask for that.
     fn of(host: &str, region: &str, variable: impl Fn(&str) -> Option<String>) -> Self {
         let is_set = |name| variable(name).is_some_and(|value| value.eq_ignore_ascii_case("true"));
         let is_dual_stack = host.contains(".dkr-ecr") || is_set("AWS_USE_DUALSTACK_ENDPOINT");
@@ -38,11 +41,11 @@ impl Endpoints {
         let (ecr, sts) = match (is_fips, is_dual_stack) {
             (false, false) => ("api.ecr", "sts"),
             (false, true) => ("ecr", "sts"),
-            // The usual endpoint of STS in GovCloud is validated for FIPS.
+            // GovCloud needs no `sts-fips` endpoint, because its ordinary STS endpoint is already FIPS-validated.
             (true, false) if region.starts_with("us-gov-") => ("ecr-fips", "sts"),
             (true, _) => ("ecr-fips", "sts-fips"),
         };
-        // Not AWS_ENDPOINT_URL, which often names the object store of another maker.
+        // `AWS_ENDPOINT_URL` is ignored, because it often points to an S3-compatible store that is not AWS.
         let url = |name, service| variable(name).unwrap_or_else(|| format!("https://{service}.{region}.{domain}/"));
         Self { ecr: url("AWS_ENDPOINT_URL_ECR", ecr), sts: url("AWS_ENDPOINT_URL_STS", sts) }
     }
@@ -56,7 +59,8 @@ pub(super) async fn login(api: &CloudApi, host: &str, keys: Option<Login>, role:
             AwsCredential { key_id: username, secret_key: password.expose().to_owned(), token: None }
         }
         None => of_machine(api, region, &endpoints.sts).await.map_err(|error| {
-            // The outer errors have the URL of the request, with the token of a web identity.
+            // Only the innermost error is shown. The outer ones contain the URL of the request, which includes the web
+            // identity token.
             let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
             format!("the machine has no identity at AWS: {}", causes.last().unwrap_or(&error))
         })?,
@@ -81,14 +85,15 @@ pub(super) async fn login(api: &CloudApi, host: &str, keys: Option<Login>, role:
 }
 
 async fn of_machine(api: &CloudApi, region: &str, sts: &str) -> object_store::Result<AwsCredential> {
-    // The library hands out its providers only as part of a bucket.
+    // `object_store` exposes its credential providers only through a bucket client, so one is built for a dummy bucket.
     let builder = roadstead_storage::cloud::aws_from_environment().with_bucket_name("unused").with_region(region);
     let builder = builder.with_config(AmazonS3ConfigKey::StsEndpoint, sts);
     let found = builder.with_http_connector(api.clone()).build()?.credentials().get_credential().await?;
     Ok(AwsCredential { key_id: found.key_id.clone(), secret_key: found.secret_key.clone(), token: found.token.clone() })
 }
 
-/// The three values are in Base64, so that XML escapes nothing in them.
+/// Extracts the credentials from an `AssumeRole` response. No XML parser is needed, because the three values contain
+/// only Base64 characters, which XML does not escape.
 fn assumed(xml: &str) -> Option<AwsCredential> {
     let element = |name| Some(xml.split_once(name)?.1.split_once('<')?.0.trim().to_owned());
     let token = Some(element("<SessionToken>")?);
@@ -101,7 +106,8 @@ fn signed(
     service: &str,
     region: &str,
 ) -> Result<HttpRequest, String> {
-    // The library panics in both cases.
+    // The signer of `object_store` panics on a URL without a scheme and on keys that are invalid in a header, so both
+    // are checked first.
     if request.uri().scheme().is_none() {
         return Err(format!("the endpoint of {service} in the environment is no URL"));
     }

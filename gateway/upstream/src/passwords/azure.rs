@@ -1,20 +1,22 @@
-//! Refresh tokens of Azure Container Registry, in exchange for a token of Microsoft Entra ID: that of a pod's workload identity, or of
-//! the machine's managed identity. Nothing is signed. The providers of `object_store` ask only for tokens of the storage service.
+//! Obtains refresh tokens of Azure Container Registry in exchange for a Microsoft Entra ID token, which belongs to a
+//! pod's workload identity or to the machine's managed identity. No request needs a signature. The credential providers
+//! of `object_store` cannot be used, because they request tokens only for Azure Storage.
 
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use roadstead_base::config::variable;
 use roadstead_proto::configuration::secret::Secret;
 use serde_json::Value;
 
-use super::cloud_api::{CloudApi, Login, Renewed, form, text, variable, with_body};
+use super::cloud_api::{CloudApi, Login, Renewed, form, text, with_body};
 
-/// A token for this is valid at registries only.
+/// The resource that the Entra ID token is requested for. Such a token is valid only at container registries.
 const RESOURCE: &str = "https://containerregistry.azure.net";
-/// Tells the registry that the password is a refresh token.
+/// This special user name tells Azure Container Registry that the password is a refresh token.
 const USERNAME: &str = "00000000-0000-0000-0000-000000000000";
-const USUAL_LIFETIME: Duration = Duration::from_secs(3 * 3600);
+const USUAL_LIFETIME: Duration = Duration::from_hours(3);
 
 pub(super) async fn login(api: &CloudApi, host: &str, client_id: Option<&str>) -> Renewed {
     let client_id = client_id.map(str::to_owned).or_else(|| variable("AZURE_CLIENT_ID"));
@@ -32,7 +34,8 @@ pub(super) async fn login(api: &CloudApi, host: &str, client_id: Option<&str>) -
 async fn of_machine(api: &CloudApi, client_id: Option<String>) -> Result<Value, String> {
     let base = |name, default: &str| variable(name).as_deref().unwrap_or(default).trim_end_matches('/').to_owned();
     let Some((file, tenant)) = variable("AZURE_FEDERATED_TOKEN_FILE").zip(variable("AZURE_TENANT_ID")) else {
-        // Container Apps, App Service and Functions have a service of their own in place of that of a virtual machine.
+        // Container Apps, App Service and Functions have their own identity endpoint instead of the metadata service of
+        // virtual machines.
         let (url, header) = match variable("IDENTITY_ENDPOINT").zip(variable("IDENTITY_HEADER")) {
             Some((endpoint, secret)) => (format!("{endpoint}?api-version=2019-08-01"), ("x-identity-header", secret)),
             None => {
@@ -47,7 +50,7 @@ async fn of_machine(api: &CloudApi, client_id: Option<String>) -> Result<Value, 
         let head = http::Request::get(format!("{url}&resource={RESOURCE}{client}")).header(header.0, header.1);
         return api.json(with_body(head, String::new())?).await;
     };
-    // The kubelet replaces the file.
+    // The file is read each time, because the kubelet rotates the token in it.
     let assertion =
         tokio::fs::read_to_string(&file).await.map_err(|error| format!("{file} cannot be read: {error}"))?;
     let fields = [

@@ -1,4 +1,5 @@
-//! Requests to the identity services of clouds. Errors are texts for the upstream's group, so they contain no secret.
+//! Requests to the identity services of clouds. The error texts are shown to the users who own the upstream, so they
+//! must contain no secret.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::TryStreamExt as _;
+use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use http::request::Builder;
 use object_store::ClientOptions;
@@ -22,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_MAX_BYTES: usize = 256 * 1024;
 const MESSAGE_MAX_CHARS: usize = 300;
 
-/// What a registry takes as Basic credentials.
+/// A user name and password for Basic authentication at a registry.
 #[derive(Clone)]
 pub(crate) struct Login {
     pub(crate) username: String,
@@ -32,15 +33,12 @@ pub(crate) struct Login {
 /// A new password with its lifetime, or the reason why there is none.
 pub(super) type Renewed = Result<(Login, Duration), String>;
 
-/// Also the HTTP client of the credential providers of `object_store`, so that all use the gateway's proxy and authorities.
+/// The HTTP client for the identity services of clouds. The credential providers of `object_store` use it too, so that
+/// all requests use the gateway's proxy and certificate authorities.
 #[derive(Clone)]
 pub(super) struct CloudApi {
     pub(super) exchange: Arc<dyn HttpExchange>,
     pub(super) clock: Arc<dyn Clock>,
-}
-
-pub(super) fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 pub(super) fn with_body(head: Builder, body: String) -> Result<library::HttpRequest, String> {
@@ -56,40 +54,42 @@ pub(super) fn text<'a>(response: &'a Value, name: &str) -> Result<&'a str, Strin
     response[name].as_str().ok_or_else(|| format!("the response has no `{name}`"))
 }
 
-/// The first line of a message. AWS repeats a request whose signature is wrong in further lines, with its session token.
+/// The first line of an error message. After a wrong signature, AWS quotes the request in the further lines, including
+/// its session token.
 fn first_line(message: &str) -> String {
     message.chars().take_while(|char| !char.is_control()).take(MESSAGE_MAX_CHARS).collect()
 }
 
 impl CloudApi {
-    /// The body of a successful response.
+    /// Sends a request to a cloud's identity service, and returns the response body. Any status but 2xx is an error.
     pub(super) async fn send(&self, request: library::HttpRequest) -> Result<Bytes, String> {
         let host = request.uri().host().unwrap_or_default().to_owned();
         let advice = hop_limit_advice(request.uri().path()).map(|advice| format!(" ({advice})")).unwrap_or_default();
-        let response =
+        let (status, body) =
             self.exchange(request).await.map_err(|error| format!("{host} gives no answer: {error}{advice}"))?;
-        if response.status().is_success() {
-            return Ok(response.into_body());
+        if status.is_success() {
+            return Ok(body);
         }
-        let body = String::from_utf8_lossy(response.body());
+        let body = String::from_utf8_lossy(&body);
         let json: Value = serde_json::from_str(&body).unwrap_or_default();
         let places = ["/message", "/Message", "/error/message", "/error_description", "/errors/0/message"];
         let in_json = places.iter().find_map(|place| json.pointer(place)?.as_str());
         let message = in_json.or_else(|| body.split_once("<Message>")?.1.split('<').next()).unwrap_or("no reason");
-        Err(format!("{host} answers {}: {}", response.status(), first_line(message)))
+        Err(format!("{host} answers {status}: {}", first_line(message)))
     }
 
     pub(super) async fn json(&self, request: library::HttpRequest) -> Result<Value, String> {
         serde_json::from_slice(&self.send(request).await?).map_err(|_| "the response is no JSON".to_owned())
     }
 
-    /// The lifetime of a new password that ends at this Unix time. If that has passed, a clock is wrong, and the `usual` one applies.
+    /// The lifetime of a new password that expires at the Unix time `end_seconds`, at most `usual`. If that time is
+    /// unknown, or has passed because a clock is wrong, the lifetime is `usual`.
     pub(super) fn lifetime(&self, end_seconds: Option<f64>, usual: Duration) -> Duration {
         let left = end_seconds.map(|end| Timestamp((end * 1000.0) as u64).since(self.clock.now()));
         left.filter(|left| !left.is_zero()).unwrap_or(usual).min(usual)
     }
 
-    async fn exchange(&self, request: library::HttpRequest) -> Result<http::Response<Bytes>, String> {
+    async fn exchange(&self, request: library::HttpRequest) -> Result<(StatusCode, Bytes), String> {
         let (head, body) = request.into_parts();
         let request = HttpRequest {
             url: head.uri.to_string().parse().map_err(|_| "its address is no URL")?,
@@ -102,15 +102,10 @@ impl CloudApi {
             group: None,
             ca: None,
         };
-        let mut response = self.exchange.send(request).await.map_err(|error| error.to_string())?;
-        let mut body = Vec::new();
-        while let Some(piece) = response.body.try_next().await.map_err(|error| error.to_string())? {
-            body.extend_from_slice(&piece);
-            if body.len() > RESPONSE_MAX_BYTES {
-                return Err("its response is too long".to_owned());
-            }
-        }
-        http::Response::builder().status(response.status).body(body.into()).map_err(|error| error.to_string())
+        let response = self.exchange.send(request).await.map_err(|error| error.to_string())?;
+        let status = response.status;
+        let body = response.read_at_most(RESPONSE_MAX_BYTES).await.map_err(|error| error.to_string())?;
+        Ok((status, body.ok_or("its response is too long")?.into()))
     }
 }
 

@@ -1,20 +1,22 @@
-//! Access tokens for Google Artifact Registry: that of the machine or pod from the metadata server, or one of another service account
-//! from `generateAccessToken`. `object_store` signs with a stored key.
+//! Obtains access tokens for Google Artifact Registry. The token of the machine or pod comes from the metadata server,
+//! and that of another service account from `generateAccessToken`. If a service account key is stored, the crate
+//! `object_store` signs a token with it.
 
 use std::time::{Duration, UNIX_EPOCH};
 
 use http::Request;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use object_store::gcp::GoogleCloudStorageBuilder;
+use roadstead_base::config::variable;
 use roadstead_proto::configuration::secret::Secret;
 
-use super::cloud_api::{CloudApi, Login, Renewed, text, variable, with_body};
+use super::cloud_api::{CloudApi, Login, Renewed, text, with_body};
 
-const USUAL_LIFETIME: Duration = Duration::from_secs(3600);
+const USUAL_LIFETIME: Duration = Duration::from_hours(1);
 
 pub(super) async fn login(api: &CloudApi, key: Option<Login>, service_account: Option<&str>) -> Renewed {
     let (mut token, mut lifetime) = match key {
-        // The errors of the library may quote the key.
+        // The error of `object_store` is discarded, because it may quote the key.
         Some(key) => (
             of_key(api, &key.password).await.map_err(|_| "the password is no key of a service account")?,
             USUAL_LIFETIME,
@@ -39,13 +41,14 @@ pub(super) async fn login(api: &CloudApi, key: Option<Login>, service_account: O
     Ok((Login { username: "oauth2accesstoken".to_owned(), password: Secret::new(token) }, lifetime))
 }
 
-/// A self-signed JWT. No address in the key is asked.
+/// Creates a self-signed JWT from a service account key. No request is sent to the URLs in the key.
 async fn of_key(api: &CloudApi, key: &Secret) -> object_store::Result<String> {
     let builder = GoogleCloudStorageBuilder::new().with_bucket_name("unused").with_service_account_key(key.expose());
     Ok(builder.with_http_connector(api.clone()).build()?.credentials().get_credential().await?.bearer.clone())
 }
 
-/// The server returns the same token until shortly before its end, with the time that is left.
+/// Fetches the machine's access token and its remaining lifetime. The metadata server returns the same token until
+/// shortly before it expires.
 async fn of_machine(api: &CloudApi) -> Result<(String, Duration), String> {
     let host = variable("GCE_METADATA_HOST").unwrap_or_else(|| "metadata.google.internal".to_owned());
     let head = Request::get(format!("http://{host}/computeMetadata/v1/instance/service-accounts/default/token"));

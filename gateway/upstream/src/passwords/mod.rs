@@ -1,7 +1,8 @@
-//! The current password of each account. Those of clouds and files are renewed ahead of time, by each gateway for itself.
+//! Provides the current password of each upstream account. Each gateway renews the passwords from cloud providers and
+//! from files before they expire.
 //!
-//! A password is no part of a [`SourceId`], so a renewal changes nothing in caches, leases and limits. While renewals fail, the last
-//! password is used until it expires.
+//! Such a password is not part of the [`SourceId`] that identifies the account, so a renewal does not affect caches,
+//! running downloads or limits. While renewals fail, the last password is used until it expires.
 
 mod aws;
 mod azure;
@@ -18,9 +19,8 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use roadstead_base::http_exchange::HttpExchange;
 use roadstead_base::memory::bounded_cache::Cache;
-use roadstead_base::metadata::configuration_watch::Snapshots;
-use roadstead_base::metadata::snapshot::{UpstreamCredentials, UpstreamView};
-use roadstead_base::metrics::UpstreamMetrics;
+use roadstead_metadata::configuration_watch::Snapshots;
+use roadstead_metadata::snapshot::{UpstreamCredentials, UpstreamView};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::secret::Secret;
@@ -31,15 +31,16 @@ use tracing::{info, warn};
 
 use self::cloud_api::{CloudApi, Login, Renewed};
 use crate::error::UpstreamFault;
+use crate::metrics::UpstreamMetrics;
 
-const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Most renewals that one check starts for a group, which may have thousands of accounts. A pull that needs a password does not wait
-/// for this.
+/// Most password renewals that one pass of the background task starts for a group. A group may have thousands of
+/// upstream accounts. A pull that needs a password renews it at once, regardless of this limit.
 const RENEWALS_OF_A_GROUP_MAX: usize = 4;
-/// A password is renewed after half of its lifetime, and at the latest after this. A revoked key then shows hours before pulls fail.
-const RENEWED_AFTER_MAX: Duration = Duration::from_secs(10 * 60);
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
-/// For all requests of one renewal. Shorter than a pull waits for an upstream, so that the pull learns the cause.
+/// A password is renewed after half of its lifetime, and at the latest after this time. A revoked cloud key is then
+/// noticed hours before the last password expires and pulls fail.
+const RENEWED_AFTER_MAX: Duration = Duration::from_mins(10);
+/// Time limit for all requests that renew one password. It is shorter than a pull's own timeout, so that the pull can
+/// report why the renewal failed.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Whether a text contains a token or key of Roadstead itself.
@@ -47,17 +48,17 @@ pub type IsOwnSecret = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
 #[derive(Clone, Default)]
 struct PasswordState {
-    /// With the time until which it may be sent.
+    /// The user name and password, and the time until which they may be sent.
     login: Option<(Login, Monotonic)>,
     renew_at: Monotonic,
-    /// Since when renewals fail, and the last cause.
+    /// If renewals of the password are failing: when they began to fail, and the latest error message.
     failure: Option<(Monotonic, String)>,
 }
 
 #[derive(Default)]
 struct Account {
     state: Mutex<PasswordState>,
-    /// Locked during a renewal.
+    /// Held while the password is being renewed, so that only one renewal runs at a time.
     renewal: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -69,7 +70,8 @@ impl Account {
 
 type Failure = (GroupId, SourceId, Monotonic, UpstreamFault);
 
-/// See the module documentation.
+/// Provides the current password of each upstream account, and renews passwords from clouds and files before they
+/// expire.
 pub struct Passwords {
     cloud: CloudApi,
     /// Only files below this folder are read as passwords.
@@ -81,7 +83,8 @@ pub struct Passwords {
 }
 
 impl Passwords {
-    /// `exchange` must reach any address, as metadata services have link-local ones. Its URLs never come from a request.
+    /// `exchange` must be allowed to reach any address, because the metadata services of clouds have link-local
+    /// addresses. That is safe, because none of the URLs that it is given comes from a client's request.
     pub fn new(
         exchange: Arc<dyn HttpExchange>,
         clock: Arc<dyn Clock>,
@@ -93,7 +96,8 @@ impl Passwords {
         Arc::new(Self { cloud, folder, is_own_secret, clock, accounts, failing: ArcSwap::default() })
     }
 
-    /// What an upstream signs in with now; `None` if it is anonymous. A connection test always obtains a new password.
+    /// The current user name and password of an upstream; `None` if it is anonymous. A connection test (`is_test`)
+    /// always renews a password from a cloud or a file.
     pub(crate) async fn current(&self, view: &UpstreamView, is_test: bool) -> Result<Option<Login>, UpstreamFault> {
         let method = view.upstream.settings.auth.method;
         if method == AuthMethod::Password {
@@ -102,7 +106,8 @@ impl Passwords {
         let account = self.accounts.get_or_default(&view.source);
         let valid =
             || account.state().login.filter(|(_, until)| self.clock.monotonic() < *until).map(|(login, _)| login);
-        // The password in a file may have been revoked when the file changed.
+        // A password file is read for each sign-in, because its previous password may be revoked as soon as the file
+        // changes.
         let is_forced = is_test || method == AuthMethod::File;
         if is_forced || valid().is_none() {
             let _renewal = account.renewal.lock().await;
@@ -117,7 +122,7 @@ impl Passwords {
         }
     }
 
-    /// The upstreams whose last renewal failed.
+    /// The upstreams whose last password renewal failed.
     pub(crate) fn failures(&self) -> Vec<Failure> {
         self.failing.load().values().cloned().collect()
     }
@@ -137,7 +142,8 @@ impl Passwords {
                         let failure = (view.upstream.group, view.source.clone(), now, UpstreamFault::NotRenewed(cause));
                         failing.insert(view.upstream.id, failure);
                     }
-                    // Files are read with each check, and only admins can name them.
+                    // Password files are exempt from the limit on renewals: they are read in every pass of this loop,
+                    // and only admins can configure them.
                     let is_file = view.upstream.settings.auth.method == AuthMethod::File;
                     let started = started.entry(view.upstream.group).or_default();
                     if renew_at <= now
@@ -145,7 +151,8 @@ impl Passwords {
                         && let Ok(renewal) = Arc::clone(&account.renewal).try_lock_owned()
                     {
                         *started += usize::from(!is_file);
-                        let (passwords, view) = (Arc::clone(self), Arc::clone(view));
+                        let passwords = Arc::clone(self);
+                        let view = Arc::clone(view);
                         tokio::spawn(async move {
                             passwords.renew(&view, &account).await;
                             drop(renewal);
@@ -157,7 +164,7 @@ impl Passwords {
                 }
                 self.failing.store(Arc::new(failing));
                 snapshots.wait_until(|snapshot| snapshot.upstreams().any(is_renewed)).await;
-                tokio::time::sleep(CHECK_EVERY).await;
+                tokio::time::sleep(limits::FAST_CHECK_EVERY).await;
             }
         })
     }
@@ -168,10 +175,11 @@ impl Passwords {
         let mut state = account.state.lock();
         match renewed.unwrap_or_else(|_| Err(format!("no answer within {RENEWAL_TIMEOUT:?}"))) {
             Ok((login, lifetime)) => {
-                // It must not expire on the way.
-                state.login = Some((login, began.after(lifetime - (lifetime / 10).min(Duration::from_secs(60)))));
+                // The password is used until shortly before its expiry, so that it does not expire during a request.
+                state.login = Some((login, began.after(lifetime - (lifetime / 10).min(Duration::from_mins(1)))));
                 let is_file = view.upstream.settings.auth.method == AuthMethod::File;
-                state.renew_at = began.after(if is_file { CHECK_EVERY } else { (lifetime / 2).min(RENEWED_AFTER_MAX) });
+                state.renew_at =
+                    began.after(if is_file { limits::FAST_CHECK_EVERY } else { (lifetime / 2).min(RENEWED_AFTER_MAX) });
                 if state.failure.take().is_some() {
                     info!(upstream = %view.label, "the credentials of the upstream are renewed again");
                 }
@@ -181,8 +189,10 @@ impl Passwords {
                 if since == began {
                     warn!(upstream = %view.label, cause, "the credentials of an upstream cannot be renewed; cached images are still served");
                 }
-                state.renew_at =
-                    self.clock.monotonic().after((began.since(since) / 2).clamp(CHECK_EVERY, RETRY_AFTER_MAX));
+                state.renew_at = self
+                    .clock
+                    .monotonic()
+                    .after((began.since(since) / 2).clamp(limits::FAST_CHECK_EVERY, limits::WORK_RETRY_PAUSE_MAX));
                 state.failure = Some((since, cause));
             }
         }
@@ -202,7 +212,7 @@ impl Passwords {
                 Ok((Login { username: account.clone(), password }, Duration::MAX))
             }
             (Some(AuthMethod::Aws), keys) => aws::login(&self.cloud, host, keys, role).await,
-            // These registries take the keys themselves.
+            // The registries of Google and Azure accept the stored keys directly as a password.
             (Some(_), Some(keys)) if role.is_none() => Ok((keys, Duration::MAX)),
             (Some(AuthMethod::Google), keys) => google::login(&self.cloud, keys, role).await,
             (Some(AuthMethod::Azure), None) => azure::login(&self.cloud, host, role).await,
@@ -215,7 +225,7 @@ impl Passwords {
         let Some(folder) = &self.folder else {
             return refused("the gateway reads no password files until its setting auth_file_dir names their folder");
         };
-        // Links are resolved first, so that none leads out of the folder.
+        // Symbolic links are resolved first, so that a link cannot lead out of the allowed folder.
         let path = &tokio::fs::canonicalize(path).await?;
         if !path.starts_with(tokio::fs::canonicalize(folder).await?) {
             return refused("it is not below the folder that the gateway's setting auth_file_dir names");
@@ -227,7 +237,7 @@ impl Passwords {
         }
         let text = tokio::fs::read_to_string(path).await?;
         match text.trim_end_matches(['\r', '\n']) {
-            // Also for the files of /proc, which have no size.
+            // This also refuses the files of /proc, which report a size of zero.
             _ if text.len() as u64 != file.len() => refused("it has changed while it was read"),
             "" => refused("it is empty"),
             text if (self.is_own_secret)(text) => refused("it holds a secret of Roadstead itself"),

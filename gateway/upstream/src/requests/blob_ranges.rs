@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::parallel_ranges::{ByteStream, Host, RangeSource};
 use async_trait::async_trait;
 use futures::TryStreamExt as _;
 use http::header::{ACCEPT_ENCODING, CONTENT_RANGE, RANGE, RETRY_AFTER};
@@ -12,40 +13,42 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use roadstead_base::headers::loop_detection::{PassedClusters, passed_through};
 use roadstead_base::http_exchange::{ExchangeError, HttpResponse};
 use roadstead_base::limits::concurrency::Requesters;
-use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::RepositoryName;
-use roadstead_storage::parallel_ranges::{ByteStream, Host, RangeSource};
 
 use super::blob_requests::parse_content_range;
 use super::deadline::Deadline;
 use super::headers::header;
-use super::send::{FinalHop, Purpose, UpstreamRequest};
+use super::send_and_follow_redirects::{FinalHop, UpstreamRequest};
 use crate::client::{Hop, RANGES_PAUSE, UpstreamClient};
 use crate::error::UpstreamAnswer;
 use crate::health::by_source::Circuit;
+use crate::request_kind::RequestKind;
 
-/// The label of these requests in metrics.
-const KIND: &str = "blob_range";
+/// How long a registry gets fewer parallel range requests after it has refused one with 429. The time is long, because
+/// such a limit is part of the registry's configuration, and not a passing overload.
+const LIMIT_REMEMBERED_FOR: Duration = Duration::from_hours(24);
 
-/// How long the registry itself gets fewer ranges after it has refused one with 429. Its limit is configured, and will not go away.
-const LIMIT_REMEMBERED_FOR: Duration = Duration::from_secs(24 * 3600);
-
-/// The ranges of a blob at the server that sends it: the target of the registry's redirect, if there is one.
+/// Requests byte ranges of a blob directly from the server that is sending it. If the registry redirected the download,
+/// that is the redirect's target.
 pub struct BlobRanges {
     pub client: Arc<UpstreamClient>,
     pub view: Arc<UpstreamView>,
     pub requesters: Requesters,
-    /// Counts the readers of the download.
+    /// Returns how many readers are currently consuming the download.
     pub readers: Box<dyn Fn() -> usize + Send + Sync>,
-    /// Those of the download: ranges are requested by tasks of their own.
+    /// The clusters that the client's request has passed through, for the `CDN-Loop` header. This list is normally a
+    /// task-local value. It is copied here because each range is requested from a new task, which does not inherit
+    /// task-local values.
     pub passed_clusters: Option<PassedClusters>,
-    /// For the headers of each response.
+    /// Time limit for the headers of each response.
     pub timeout: Duration,
     pub at: Box<FinalHop>,
-    /// Of the whole blob, in bytes.
+    /// Size of the whole blob, in bytes.
     pub size: u64,
-    /// Whether a range has been answered. A later refusal is more likely an expired signature than a lack of ranges.
+    /// Whether a range request has succeeded. If so, a later refusal probably means that the signed URL has expired,
+    /// and not that the server lacks support for ranges.
     pub has_worked: AtomicBool,
 }
 
@@ -63,7 +66,7 @@ impl BlobRanges {
 impl RangeSource<ExchangeError> for BlobRanges {
     async fn open(&self, range: Range<u64>) -> Result<ByteStream<ExchangeError>, ExchangeError> {
         let Self { client, view, at, .. } = self;
-        let count = |outcome| client.metrics.request(view.upstream.id, KIND, outcome);
+        let count = |outcome| client.metrics.request(view.upstream.id, RequestKind::BlobRange.label(), outcome);
         let hop = Hop {
             method: Method::GET,
             url: &at.chain.url,
@@ -88,7 +91,8 @@ impl RangeSource<ExchangeError> for BlobRanges {
             match response.status {
                 StatusCode::TOO_MANY_REQUESTS if self.is_at_registry() => {
                     self.host().give_way(LIMIT_REMEMBERED_FOR);
-                    // It limits its requests, and not its connections. Any ranges would use up that limit again.
+                    // With `Retry-After`, the registry limits the rate of requests and not the number of connections.
+                    // Even a few ranges would reach that limit again.
                     if response.headers.contains_key(RETRY_AFTER) {
                         client.avoid_ranges(view, LIMIT_REMEMBERED_FOR);
                     }
@@ -137,8 +141,7 @@ pub async fn read(
     if client.is_rate_budget_low(view) || client.without_ranges.get(&view.source).is_some() {
         return None;
     }
-    let mut request = UpstreamRequest::get(KIND, repository, format!("blobs/{digest}"), deadline);
-    request.purpose = Purpose::Probe;
+    let mut request = UpstreamRequest::for_blob(RequestKind::BlobRange, repository, digest, deadline);
     request.headers = headers(range);
     let UpstreamAnswer::Here(response) = request.send(client, view).await.ok()? else { return None };
     if !is_range(&response, range, size) {

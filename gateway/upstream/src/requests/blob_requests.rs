@@ -10,24 +10,26 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use http::header::{ACCEPT_RANGES, CONTENT_RANGE, CONTENT_TYPE, RANGE};
-use http::{HeaderValue, Method, StatusCode};
+use http::{HeaderValue, StatusCode};
 use roadstead_base::http_exchange::{ExchangeError, HttpResponse};
-use roadstead_base::metadata::snapshot::UpstreamView;
 use roadstead_base::oci::manifest;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::media_type::MediaType;
 use roadstead_proto::image::name::RepositoryName;
 
-use super::deadline::preparation::Preparation;
+use super::deadline::slow_proxy_wait::Preparation;
 use super::headers::{content_length, header};
-use super::send::{FinalHop, Purpose, UpstreamRequest};
+use super::send_and_follow_redirects::{FinalHop, UpstreamRequest};
 use crate::client::UpstreamClient;
 use crate::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
+use crate::request_kind::RequestKind;
 use crate::requests::deadline::Deadline;
 
-/// Blobs up to this size may be manifests: most registries serve those under both endpoints.
+/// A blob up to this size is checked for being a manifest, because most registries also serve manifests under
+/// `/blobs/`.
 pub const POSSIBLE_MANIFEST_MAX_BYTES: u64 = 64 * 1024;
-/// How long to wait for the bytes of such a blob.
+/// How long to wait for the body of a small blob in order to check whether it is a manifest.
 const MANIFEST_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The body of a blob while it arrives.
@@ -38,9 +40,10 @@ pub struct BlobBody {
     pub size: Option<u64>,
     /// The bytes from `offset` on.
     pub body: BoxStream<'static, Result<Bytes, ExchangeError>>,
-    /// Whether the upstream sends the bytes. Otherwise they are copied from another region.
+    /// Whether the upstream sends the bytes. Otherwise they are copied from the cache of another region.
     pub is_from_upstream: bool,
-    /// Where further ranges can be requested. `None` if the server says that it has none.
+    /// The URL and credentials for requesting further ranges of the blob. `None` if the server does not support range
+    /// requests.
     pub ranges_at: Option<Box<FinalHop>>,
 }
 
@@ -54,7 +57,7 @@ pub async fn get(
     deadline: &Deadline,
     preparation: Preparation<'_>,
 ) -> Result<UpstreamAnswer<BlobBody>, UpstreamFault> {
-    let mut request = UpstreamRequest::get("blob_get", repository, format!("blobs/{digest}"), deadline);
+    let mut request = UpstreamRequest::for_blob(RequestKind::BlobGet, repository, digest, deadline);
     request.preparation = Some(preparation);
     if offset > 0 {
         let range = HeaderValue::from_str(&format!("bytes={offset}-"))
@@ -66,7 +69,7 @@ pub async fn get(
         UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
     };
     let media_type = header(&response.headers, &CONTENT_TYPE).and_then(|text| text.parse::<MediaType>().ok());
-    // Some registries serve manifests under both endpoints.
+    // Some registries also serve manifests under `/blobs/`. A manifest is not accepted as a blob.
     if media_type.is_some_and(|media_type| media_type.is_manifest()) {
         return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound));
     }
@@ -96,7 +99,8 @@ pub async fn get(
             let size = size.or(length.and_then(|length| offset.checked_add(length)));
             Ok(UpstreamAnswer::Here(BlobBody { offset, size, body: response.body, is_from_upstream: true, ranges_at }))
         }
-        // The blob ends at `offset`: an earlier body without a length broke off after its last byte.
+        // The blob ends exactly at `offset`, so nothing is left to read. This happens if an earlier response without
+        // `Content-Length` broke off just after its last byte.
         StatusCode::RANGE_NOT_SATISFIABLE
             if offset > 0 && header(&response.headers, &CONTENT_RANGE).and_then(whole_size) == Some(offset) =>
         {
@@ -112,8 +116,9 @@ pub async fn get(
     }
 }
 
-/// Asks whether the repository has a blob, without downloading it: by HEAD, else by a GET of one byte. `Here` has the size, or
-/// `None` if that remains open or is not the `expected` one. Only a download decides then.
+/// Asks whether the repository has a blob, without downloading it: first by HEAD, then by a GET of one byte.
+/// `Here(Some(size))` confirms the blob. `Here(None)` means that the result is inconclusive or the size is not the
+/// `expected` one; the caller must then download the blob to find out.
 ///
 /// A redirect alone shows nothing: registries also redirect names that they do not know, and authentication proxies redirect every
 /// request to a login page.
@@ -127,10 +132,8 @@ pub async fn probe(
 ) -> UpstreamAnswer<Option<u64>> {
     let is_expected = |size: &u64| expected.is_none_or(|expected| expected == *size);
     let half = deadline.half();
-    let mut head = UpstreamRequest::get("blob_head", repository, format!("blobs/{digest}"), &half);
-    head.method = Method::HEAD;
-    head.purpose = Purpose::Probe;
-    // Some servers state the length of the empty response.
+    let head = UpstreamRequest::for_blob(RequestKind::BlobHead, repository, digest, &half);
+    // A length of 0 is ignored, because some servers answer HEAD with the length of the empty response.
     if let Ok(UpstreamAnswer::Here(response)) = head.send(client, view).await
         && response.status == StatusCode::OK
         && let Some(size @ 1..) = content_length(&response.headers).filter(is_expected)
@@ -138,8 +141,7 @@ pub async fn probe(
         return UpstreamAnswer::Here(Some(size));
     }
     let half = deadline.half();
-    let mut first_byte = UpstreamRequest::get("blob_probe", repository, format!("blobs/{digest}"), &half);
-    first_byte.purpose = Purpose::Probe;
+    let mut first_byte = UpstreamRequest::for_blob(RequestKind::BlobProbe, repository, digest, &half);
     first_byte.headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
     let size = |response: HttpResponse| match response.status {
         // A server that ignores the range may be sending anything. Only the expected size shows that it is the blob.
@@ -161,7 +163,7 @@ async fn without_manifest(
     let mut chunks = Vec::new();
     let mut buffered = Vec::new();
     let deadline = Deadline::after(MANIFEST_CHECK_TIMEOUT);
-    // Fused, because the returned stream polls the body again even after its end.
+    // The body is fused, because the stream that this function returns polls it again, even if it has already ended.
     let mut body = body.fuse();
     while let Ok(Some(chunk)) = tokio::time::timeout(deadline.remaining(), body.next()).await {
         match &chunk {
@@ -177,18 +179,19 @@ async fn without_manifest(
     (!manifest::is_manifest(&buffered)).then(|| futures::stream::iter(chunks).chain(body).boxed())
 }
 
-/// `bytes <first>-<last>/<size or *>`.
+/// Parses a `Content-Range` of the form `bytes <first>-<last>/<size or *>`. Returns the first offset and the total
+/// size.
 pub(super) fn parse_content_range(text: &str) -> Option<(u64, Option<u64>)> {
     let (range, size) = text.strip_prefix("bytes ")?.split_once('/')?;
     let (first, last) = range.split_once('-')?;
     let first = number(first)?;
     let last = number(last)?;
     let size = if size == "*" { None } else { Some(number(size)?) };
-    // The range has to lie within the whole.
+    // A valid range is not empty, and ends before the end of the blob.
     (first <= last && size.is_none_or(|size| last < size)).then_some((first, size))
 }
 
-/// Accepts digits only. Rust's parser also accepts a sign.
+/// Parses a number that consists of digits only. `str::parse` alone would also accept a leading `+`.
 fn number(text: &str) -> Option<u64> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok()).flatten()
 }

@@ -1,7 +1,9 @@
-//! Reads the response of a repository, of `/v2/` or of a token endpoint: here, not here, refused, or a fault.
+//! Classifies the response from a repository, from `/v2/` or from a token endpoint as found, not found, refused or
+//! failed.
 //!
-//! "Not here" leads to the next upstream, which may have another image of the same name. So it must be the registry's own
-//! answer: a proxy, a firewall or a server in maintenance sends the same statuses.
+//! A miss ("not here") makes the lookup continue with the next upstream, which may have another image of the same name.
+//! So a response counts as a miss only if the registry itself sent it. A proxy, a firewall or a server in maintenance
+//! sends the same statuses.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -19,7 +21,7 @@ use roadstead_proto::time::Timestamp;
 use serde_json::Value;
 
 use super::headers::header;
-use crate::authentication::challenge::{self, Challenge};
+use crate::authentication::parse_challenge::{self, Challenge};
 use crate::error::{UpstreamDenial, UpstreamFault, UpstreamMiss};
 use crate::requests::deadline::Deadline;
 use crate::requests::response_body::read_body;
@@ -28,12 +30,12 @@ use crate::requests::response_body::read_body;
 const UPSTREAM_ERROR_BODY_MAX_BYTES: u64 = 64 * 1024;
 /// The error codes with which a registry says that it does not have something.
 const UNKNOWN: [&str; 4] = ["NAME_UNKNOWN", "MANIFEST_UNKNOWN", "BLOB_UNKNOWN", "NOT_FOUND"];
-/// The error codes of a 400 with which it says that it cannot have such a name.
+/// The error codes with which a registry answers 400 for a name that cannot exist there.
 const IMPOSSIBLE: [&str; 3] = ["NAME_INVALID", "TAG_INVALID", "DIGEST_INVALID"];
-/// The error codes with which it gives no access to a repository.
+/// The error codes with which a registry denies access to a repository.
 const NO_ACCESS: [&str; 4] = ["DENIED", "UNAUTHORIZED", "FORBIDDEN", "NAME_INVALID"];
 
-/// A response that delivers neither content nor a token.
+/// An upstream response without the requested content or token, such as an error or an authentication challenge.
 pub(crate) struct StatusResponse {
     pub(crate) status: StatusCode,
     pub(crate) challenge: Option<Challenge>,
@@ -60,7 +62,8 @@ impl StatusResponse {
         }
         let content_type = header(&headers, &CONTENT_TYPE).unwrap_or_default();
         let mut body = ErrorBody::of(&bytes.unwrap_or_default(), content_type);
-        // Clients, stories and the log get the message. Replacing only the secret would show where in a known sentence it was.
+        // The error text is shown to clients and logged, so it is dropped entirely if it repeats the credentials.
+        // Masking only the secret is not safe: the position of the mask in a known sentence could reveal it.
         let has_secret = |text: &str| sent.is_some_and(|sent| repeats_credentials(text, sent));
         if body.codes.first().is_some_and(|code| has_secret(code)) {
             body.codes.clear();
@@ -68,16 +71,18 @@ impl StatusResponse {
         if has_secret(&body.message) {
             body.message.clear();
         }
-        let challenge = challenge::choose(&headers);
+        let challenge = parse_challenge::choose(&headers);
         let retry_after = retry_after(&headers, now);
         Self { status, challenge, retry_after, has_api_version: headers.contains_key(API_VERSION.0), body }
     }
 
-    /// What the response of a repository means, if [the registry sent it](Self::is_from_registry) and the password is
-    /// right. `signed_in`: the request was authorised by the stored credentials.
+    /// Classifies the error response to a manifest, blob or list request as "not found or no access" (`Ok`) or as a
+    /// failure (`Err`). This assumes that [the registry sent it](Self::is_from_registry) and that the password is
+    /// right. `signed_in` says whether the request used the stored credentials.
     pub(crate) fn of_repository(&self, signed_in: bool) -> Result<UpstreamMiss, UpstreamFault> {
         match (self.status, &self.challenge) {
-            // The token is new. If the upstream calls it invalid, the response is not about this repository.
+            // The rejected token was just fetched. So `invalid_token` is a failure of the upstream, and says nothing
+            // about whether the repository exists.
             (_, Some(challenge)) if challenge.is_invalid_token() => Err(self.fault()),
             _ if self.body.is_page => Err(self.fault()),
             _ if self.is_impossible_name() => Ok(UpstreamMiss::NotFound),
@@ -90,7 +95,8 @@ impl StatusResponse {
         }
     }
 
-    /// What the response of a token endpoint means, if the password is right.
+    /// Classifies the error response of a token endpoint as "not found or no access" (`Ok`) or as a failure (`Err`).
+    /// This assumes that the password is right.
     pub(crate) fn of_token_endpoint(&self, signed_in: bool) -> Result<UpstreamMiss, UpstreamFault> {
         match self.status {
             _ if self.is_impossible_name() => Ok(UpstreamMiss::NotFound),
@@ -103,20 +109,22 @@ impl StatusResponse {
         }
     }
 
-    /// What the response of `/v2/` means: the registry answers, with or without a challenge, or a fault.
+    /// Classifies the response to a request for `/v2/`. `Ok` means that a registry has answered, and holds its
+    /// challenge if it sent one.
     pub(crate) fn of_root(self, sent_password: bool) -> Result<Option<Challenge>, UpstreamFault> {
         match (self.status, &self.challenge) {
             (StatusCode::UNAUTHORIZED, Some(Challenge::Bearer { .. })) => Ok(self.challenge),
             _ if sent_password && self.may_refuse_password() => Err(UpstreamFault::CredentialsRefused(self.status)),
             (StatusCode::UNAUTHORIZED, Some(_)) => Ok(self.challenge),
-            // Even 412 and 451 refuse no image here.
+            // A 412 or 451 for `/v2/` is an ordinary fault and not a policy denial, because the request names no image.
             _ if !self.status.is_success() => Err(UpstreamFault::of_status(self.status, self.retry_after)),
             _ if self.body.is_page && !self.has_api_version => Err(web_page()),
             _ => Ok(None),
         }
     }
 
-    /// Whether a "not here" shows by itself that the registry sent it. Otherwise `/v2/` has to show that it answers.
+    /// Whether this error response evidently comes from the registry, and not from a proxy or firewall. If not, the
+    /// caller must confirm with a request for `/v2/` that the registry is up.
     pub(crate) fn is_from_registry(&self) -> bool {
         match self.status {
             StatusCode::NOT_FOUND => !self.body.is_page && (self.has_api_version || self.has_code(&UNKNOWN)),
@@ -124,7 +132,7 @@ impl StatusResponse {
         }
     }
 
-    /// Whether a wrong password may be the cause. A web page that asks for no password is not about one.
+    /// Whether a wrong password may be the cause: a 401 or 403, unless it is an HTML page without a challenge.
     pub(crate) fn may_refuse_password(&self) -> bool {
         matches!(self.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
             && (!self.body.is_page || self.challenge.is_some())
@@ -134,7 +142,8 @@ impl StatusResponse {
         self.body.is_page
     }
 
-    /// Artifact Registry requires three segments in a name, and Harbor two. Harbor says so in its message only.
+    /// Whether the registry says that the name cannot exist there. For example, Artifact Registry requires three
+    /// segments and Harbor two. Harbor has no error code for this, so its message is matched.
     fn is_impossible_name(&self) -> bool {
         let is_of_harbor = self.body.is_of_api && self.body.message.contains("invalid repository name");
         self.status == StatusCode::BAD_REQUEST
@@ -145,7 +154,8 @@ impl StatusResponse {
         self.body.is_of_api && self.body.codes.iter().any(|code| codes.contains(&code.as_str()))
     }
 
-    /// The fault, or the explicit refusal with code and message limited to what is safe for clients and log lines.
+    /// Converts the response to an error. An explicit refusal, such as by a policy, keeps the upstream's code and
+    /// message, which are sanitised for clients and logs.
     pub(crate) fn fault(&self) -> UpstreamFault {
         const CODE_MAX: usize = 64;
         const MESSAGE_MAX: usize = 500;
@@ -166,8 +176,9 @@ impl StatusResponse {
     }
 }
 
-/// Whether a message has a part of an `Authorization` header, of the password in it, or of a user name that is long enough to be a token.
-/// Servers shorten and escape the values that they repeat.
+/// Whether a message contains part of the credentials in an `Authorization` header: of the encoded value, of the
+/// password, or of a user name that is long enough to be a token. Parts are compared, because servers shorten and
+/// escape the values that they quote.
 fn repeats_credentials(message: &str, sent: &HeaderValue) -> bool {
     const COMPARED_BYTES: usize = 16;
     let Some((_, value)) = sent.to_str().ok().and_then(|header| header.split_once(' ')) else { return false };
@@ -201,18 +212,21 @@ fn is_policy_denial(status: StatusCode) -> bool {
     matches!(status, StatusCode::PRECONDITION_FAILED | StatusCode::UNAVAILABLE_FOR_LEGAL_REASONS)
 }
 
-/// Whether a status from the target of a redirect says only that the link does not work.
+/// Whether this status from a redirect's target means only that the link is broken or expired, and says nothing about
+/// the content.
 pub(super) fn is_broken_link(status: StatusCode) -> bool {
     status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS && !is_policy_denial(status)
 }
 
-/// The body of an error response. Distribution API: `{"errors": [{"code", "message", "detail"}]}`. Proxies in front of
-/// a registry send one such object alone, text, or a web page.
+/// The body of an error response. Registries send the JSON of the distribution API:
+/// `{"errors": [{"code", "message", "detail"}]}`. Proxies in front of a registry send one such object alone, text, or a
+/// web page.
 struct ErrorBody {
     codes: Vec<String>,
     message: String,
     is_page: bool,
-    /// Whether it has the form of the distribution API. Proxies use the same codes.
+    /// Whether the body has the `errors` array of the distribution API. The codes alone prove nothing, because proxies
+    /// use them too.
     is_of_api: bool,
 }
 
@@ -251,7 +265,7 @@ pub(super) fn is_head_inconclusive(fault: &UpstreamFault) -> bool {
     }
 }
 
-/// `Retry-After` as seconds or as a date (RFC 9110 §10.2.3), at most [`limits::RETRY_AFTER_MAX`]. A date counts from the `Date` of the
+/// `Retry-After` as seconds or as a date (RFC 9110 §10.2.3), at most [`limits::RATE_WINDOW_MAX`]. A date counts from the `Date` of the
 /// response, because the clocks may differ.
 pub(crate) fn retry_after(headers: &HeaderMap, now: Timestamp) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
@@ -260,7 +274,7 @@ pub(crate) fn retry_after(headers: &HeaderMap, now: Timestamp) -> Option<Duratio
     } else {
         date(headers, &RETRY_AFTER)?.since(date(headers, &DATE).unwrap_or(now))
     };
-    Some(wait.min(limits::RETRY_AFTER_MAX))
+    Some(wait.min(limits::RATE_WINDOW_MAX))
 }
 
 /// The value of a header that is a date (RFC 9110 §5.6.7).

@@ -1,4 +1,4 @@
-//! How many requests a gateway sends to upstreams at once, and how long further ones wait for their turn.
+//! How many requests a gateway sends to upstreams at once, and how long further ones wait in a queue.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use roadstead_base::limits::concurrency::SourceLimits;
 /// Concurrent requests to upstreams that wait for response headers.
 const REQUESTS_MAX: usize = 768;
 const REQUESTS_OF_A_GROUP_MAX: usize = 256;
-/// The same for one client and source.
+/// Most concurrent requests of one client to one account at an upstream registry.
 const REQUESTS_OF_A_CLIENT_MAX: usize = 128;
 
-/// Longest time that a request waits for its turn in this gateway.
+/// Longest time that an upstream request may be queued behind this gateway's concurrency limits.
 pub(super) const QUEUE_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) fn request_slots() -> SourceLimits {

@@ -15,7 +15,7 @@ use std::time::Duration;
 use http::header::RANGE;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use roadstead_base::limits::concurrency::{Requester, Requesters};
-use roadstead_base::metadata::snapshot::{UpstreamCredentials, UpstreamView};
+use roadstead_metadata::snapshot::{UpstreamCredentials, UpstreamView};
 use roadstead_proto::certificate_expiry::expiry;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::image::digest::Digest;
@@ -28,11 +28,13 @@ use crate::authentication::sign_in::ping;
 use crate::client::{Hop, UpstreamClient};
 use crate::error::{UpstreamAnswer, UpstreamFault};
 use crate::health::by_source::Circuit;
+use crate::request_kind::{Purpose, RequestKind};
 use crate::requests::deadline::Deadline;
-use crate::requests::named_host::host_of;
-use crate::requests::send::UpstreamRequest;
+use crate::requests::host_in_errors::host_of;
+use crate::requests::send_and_follow_redirects::UpstreamRequest;
 
-/// Time limit of a connection test. A user waits for it, and proxies in front of the gateway give up later than this.
+/// Time limit of a connection test. It is short because a user waits for the result, and proxies in front of the
+/// gateway must not time out first.
 const CONNECTION_TEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The deadline of a connection test for a group that starts now.
@@ -57,8 +59,8 @@ pub enum FailedHost {
     Layers(String),
 }
 
-/// Tests the connection to an upstream, and returns the host that has sent the layer. A success ends the pauses that it
-/// disproves, at all gateways. A failed sign-in with the stored settings is recorded like that of a pull.
+/// Tests the connection to an upstream, and returns the host that has sent the layer. A success ends the pauses that
+/// earlier failures caused, at all gateways. A failed sign-in with the stored settings is recorded like that of a pull.
 pub async fn run(
     client: &UpstreamClient,
     view: &UpstreamView,
@@ -83,14 +85,17 @@ pub async fn run(
     Ok(layer_host)
 }
 
-/// `None` if the registry itself gives no byte and no redirect: it may have deleted the layer, or limit its rate.
+/// Requests the first byte of a layer, and returns the host that sent it. Returns `None` if the registry itself sends
+/// neither the byte nor a redirect. That is no failure, because it may have deleted the layer or be limiting its rate.
 async fn first_byte(
     client: &UpstreamClient,
     view: &UpstreamView,
     (repository, digest): &(RepositoryName, Digest),
     deadline: &Deadline,
 ) -> Result<Option<String>, TestFailure> {
-    let mut request = UpstreamRequest::get("blob_probe", repository, format!("blobs/{digest}"), deadline);
+    let mut request = UpstreamRequest::for_blob(RequestKind::BlobProbe, repository, digest, deadline);
+    // The test reports the same faults as a pull would.
+    request.purpose = Purpose::Pull;
     request.headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
     let answer = deadline.limit(request.exchange(client, view)).await.flatten();
     match answer {

@@ -48,7 +48,8 @@ fn target_of_next(text: &str) -> Option<&str> {
     }
 }
 
-/// The target of a header with one link that lacks its brackets or its relation. Container clients follow it.
+/// The target of a malformed header whose only link lacks its angle brackets or its relation. It is accepted because
+/// container clients follow such links.
 fn only_target(text: &str) -> Option<&str> {
     let (target, parameters) = text.split_once(';').unwrap_or((text, ""));
     let target = target.trim().trim_matches(['<', '>']);
@@ -57,7 +58,8 @@ fn only_target(text: &str) -> Option<&str> {
     (is_next && target.contains('?') && !target.contains(['<', '>'])).then_some(target)
 }
 
-/// Splits text at the first `;` or `,` outside quotes, and returns that separator in the middle. A comma ends the link.
+/// Splits text at the first `;` or `,` outside quotes. Returns the part before it, the separator, and the rest. In a
+/// `Link` header, `;` ends a parameter and `,` ends a link.
 fn parameter(text: &str) -> (&str, Option<char>, &str) {
     let mut quoted = false;
     let mut escaped = false;

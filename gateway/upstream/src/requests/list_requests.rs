@@ -2,28 +2,29 @@
 
 use std::borrow::Cow;
 use std::collections::HashSet;
-use std::fmt;
 
 use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderValue, StatusCode};
+use roadstead_base::bounded_list::BoundedList;
 use roadstead_base::http_exchange::HttpResponse;
 use roadstead_base::limits::buffer_memory::Buffer;
-use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::media_type::OCI_INDEX;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::offload::offload;
-use serde::de::{IgnoredAny, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::classify_response::web_page;
 use super::manifest_requests::{self, FetchedManifest};
 use super::response_body::read_body;
-use super::send::{Purpose, UpstreamRequest};
+use super::send_and_follow_redirects::UpstreamRequest;
 use super::{link_header, referrers_index};
 use crate::client::UpstreamClient;
 use crate::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
+use crate::request_kind::{Purpose, RequestKind};
 use crate::requests::deadline::Deadline;
 
 /// Tags requested per page. Docker Hub and Quay return at most 100, others any number.
@@ -36,63 +37,33 @@ const LISTING_PAGES_MAX: usize = 200;
 const LISTING_MAX_BYTES: u64 = 8 * 1024 * 1024;
 
 #[derive(Deserialize)]
-struct TagPage {
+struct TagPage<'a> {
     name: Option<IgnoredAny>,
     // Some registries send `null` for a repository without tags.
-    #[serde(default)]
-    tags: Option<PageTags>,
+    #[serde(default, borrow)]
+    tags: Option<PageTags<'a>>,
 }
 
-/// The tags of one page. Invalid tags are only counted, because 8 MiB can hold millions of empty strings.
-#[derive(Default)]
-struct PageTags {
-    tags: Vec<Tag>,
-    /// Including the invalid ones.
-    count: usize,
-}
+/// The tags of one page. The number of parsed tags is bounded, because an 8 MiB body can hold millions of empty
+/// strings. One more than `TAGS_MAX` is kept, to detect that the limit is exceeded.
+type PageTags<'a> = BoundedList<Text<'a>, { TAGS_MAX + 1 }>;
 
-impl<'de> Deserialize<'de> for PageTags {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct List;
-        impl<'de> Visitor<'de> for List {
-            type Value = PageTags;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a list of tags")
-            }
-
-            fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<PageTags, A::Error> {
-                let mut page = PageTags::default();
-                while let Some(Text(tag)) = list.next_element()? {
-                    page.count += 1;
-                    if page.count <= TAGS_MAX
-                        && let Ok(tag) = tag.parse()
-                    {
-                        page.tags.push(tag);
-                    }
-                }
-                Ok(page)
-            }
-        }
-        deserializer.deserialize_seq(List)
-    }
-}
-
-/// Borrowed from the body unless it contains escapes, because a list may have hundreds of thousands of tags.
+/// A JSON string that is borrowed from the response body unless it contains escapes. This saves allocations, because a
+/// list may have hundreds of thousands of tags.
 #[derive(Deserialize)]
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// Parses one page. `earlier_tags` is the number of tags on earlier pages.
 fn read_tags(body: &[u8], earlier_tags: usize) -> Result<Vec<Tag>, UpstreamFault> {
-    let page = serde_json::from_slice::<TagPage>(body).ok();
+    let page = serde_json::from_slice::<TagPage<'_>>(body).ok();
     let page = page.filter(|page| page.name.is_some() || page.tags.is_some()).ok_or_else(|| {
         UpstreamFault::BadAnswer("the list of tags is not valid JSON of the distribution API".to_owned())
     })?;
-    let page = page.tags.unwrap_or_default();
-    if earlier_tags + page.count > TAGS_MAX {
+    let names = page.tags.unwrap_or_default().0;
+    if earlier_tags + names.len() > TAGS_MAX {
         return Err(UpstreamFault::BadAnswer(format!("the list has more than {} tags", TAGS_MAX)));
     }
-    Ok(page.tags)
+    Ok(names.into_iter().filter_map(|Text(name)| name.parse().ok()).collect())
 }
 
 /// The queries of the pages that were requested, to detect a loop.
@@ -100,7 +71,8 @@ fn read_tags(body: &[u8], earlier_tags: usize) -> Result<Vec<Tag>, UpstreamFault
 struct VisitedPages(HashSet<String>);
 
 impl VisitedPages {
-    /// Records the query of the next page.
+    /// Records the query of the next page, and returns it. Fails if that page was already requested, or if there are
+    /// too many pages.
     fn visit(&mut self, next: String) -> Result<String, UpstreamFault> {
         if !self.0.insert(next.clone()) {
             return Err(bad_link("it leads back to an earlier page"));
@@ -124,12 +96,12 @@ pub async fn tags(
     let mut visited = VisitedPages::default();
     let mut query = Some(visited.visit(format!("n={}", TAGS_PAGE))?);
     loop {
-        let mut request = UpstreamRequest::get("tags_list", repository, "tags/list".to_owned(), deadline);
-        request.purpose = Purpose::Optional;
+        let mut request = UpstreamRequest::new(RequestKind::TagsList, repository, "tags/list".to_owned(), deadline);
         request.query = query.take();
         let has_page_size = total_bytes == 0 && request.query.is_some();
         let response = match request.send(client, view).await {
-            // The registry allows only smaller pages, and chooses their size itself.
+            // The registry refuses the page size. The request is repeated without `n`, so that the registry chooses the
+            // size.
             Err(UpstreamFault::Status { status: StatusCode::BAD_REQUEST, .. }) if has_page_size => continue,
             Ok(UpstreamAnswer::Here(response)) => response,
             Ok(UpstreamAnswer::NotHere(_)) if total_bytes > 0 => return Err(bad_link("its page is missing")),
@@ -146,9 +118,12 @@ pub async fn tags(
     }
 }
 
-/// The referrers of a manifest as one image index: by the referrers API, else by the fallback tag. "Not here" if there are none.
+/// Fetches the referrers of a manifest as one image index, from the referrers API or else from the fallback tag.
+/// Returns `NotHere` if there are none.
 ///
-/// A firewall's 403 or a web page may stand for a missing API. If the upstream `has_listed` referrers before, it withdraws nothing.
+/// A firewall's 403 or a web page may only mean that the referrers API is missing. If the upstream has listed referrers
+/// before (`has_listed`) and the fallback tag is missing too, such a response is an error and not `NotHere`, so that
+/// the earlier list is not discarded.
 pub async fn referrers(
     client: &UpstreamClient,
     view: &UpstreamView,
@@ -166,12 +141,12 @@ pub async fn referrers(
     };
     if pages.is_empty() {
         let tag = Reference::Tag(Tag::referrers_fallback(subject));
-        match manifest_requests::get(client, view, repository, &tag, false, deadline).await? {
+        match manifest_requests::get(client, view, repository, &tag, Purpose::Optional, deadline).await? {
             UpstreamAnswer::Here(index) => pages.push(index.bytes),
             miss @ UpstreamAnswer::NotHere(_) => return doubt.filter(|_| has_listed).map_or(Ok(miss), Err),
         }
     }
-    // This may parse megabytes of JSON.
+    // This runs outside the async worker threads, because it may parse megabytes of JSON.
     let index = offload(move || referrers_index::of_pages(&pages)).await.ok().and_then(Result::ok);
     let invalid =
         || UpstreamFault::BadAnswer("the list of referrers is not an image index of at most 4 MiB".to_owned());
@@ -180,7 +155,7 @@ pub async fn referrers(
     Ok(UpstreamAnswer::Here(FetchedManifest { digest: Digest::sha256(&bytes), bytes, media_type, etag: None }))
 }
 
-/// The pages of the list. Empty if the upstream has no referrers API.
+/// Fetches all pages of a manifest's referrers from the referrers API. Empty if the upstream does not have that API.
 async fn referrers_by_api(
     client: &UpstreamClient,
     view: &UpstreamView,
@@ -193,8 +168,8 @@ async fn referrers_by_api(
     let mut visited = VisitedPages::default();
     let mut query: Option<String> = None;
     loop {
-        let mut request = UpstreamRequest::get("referrers", repository, format!("referrers/{subject}"), deadline);
-        request.purpose = Purpose::Optional;
+        let mut request =
+            UpstreamRequest::new(RequestKind::Referrers, repository, format!("referrers/{subject}"), deadline);
         request.query = query;
         request.headers.insert(ACCEPT, HeaderValue::from_static(OCI_INDEX));
         let response = match request.send(client, view).await {
@@ -204,7 +179,8 @@ async fn referrers_by_api(
             Ok(UpstreamAnswer::NotHere(miss)) if miss != UpstreamMiss::NotFound => {
                 return Err(UpstreamFault::Status { status: StatusCode::FORBIDDEN, retry_after: None });
             }
-            // If a proxy gives this answer to everything, the request for the fallback tag fails.
+            // Any other result is taken to mean that the upstream has no referrers API. If a proxy is in fact failing
+            // all requests, the following request for the fallback tag reports the error.
             _ => return Ok(pages),
         };
         let next = link_header::next(&response.headers).map_err(bad_link)?;
@@ -233,7 +209,7 @@ async fn page(
     Ok(body)
 }
 
-/// Registries without the API answer with any of these statuses.
+/// Whether a fault means that the registry has no referrers API. Registries report that with various statuses.
 fn is_unsupported(fault: &UpstreamFault) -> bool {
     match fault {
         UpstreamFault::Status { status, retry_after: None } | UpstreamFault::RedirectTarget(status, _) => {

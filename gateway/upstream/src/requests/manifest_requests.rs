@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_TYPE, ETAG};
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use roadstead_base::headers::content_headers::DOCKER_CONTENT_DIGEST;
-use roadstead_base::metadata::snapshot::UpstreamView;
 use roadstead_base::oci::manifest;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::image::digest::{Algorithm, Digest};
 use roadstead_proto::image::media_type::{MANIFEST_ACCEPT, MediaType};
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
@@ -14,9 +14,10 @@ use roadstead_proto::limits;
 use super::classify_response::is_head_inconclusive;
 use super::headers::header;
 use super::response_body::read_body;
-use super::send::{Purpose, UpstreamRequest};
+use super::send_and_follow_redirects::UpstreamRequest;
 use crate::client::UpstreamClient;
 use crate::error::{UpstreamAnswer, UpstreamDenial, UpstreamFault, UpstreamMiss};
+use crate::request_kind::{Purpose, RequestKind};
 use crate::requests::deadline::Deadline;
 
 /// Longest upstream `ETag` that is recorded.
@@ -25,11 +26,12 @@ const UPSTREAM_ETAG_MAX: usize = 256;
 /// A manifest as the upstream sent it.
 #[derive(Debug, Clone)]
 pub struct FetchedManifest {
-    /// The unchanged bytes.
+    /// The body of the manifest, exactly as it was received.
     pub bytes: Bytes,
-    /// Computed from the bytes.
+    /// The digest that the gateway has computed from the received bytes.
     pub digest: Digest,
-    /// From the upstream's `Content-Type`, else from the manifest, else unknown.
+    /// The media type from the upstream's `Content-Type` header, or else from the manifest's own content. It may be
+    /// unknown.
     pub media_type: MediaType,
     /// The upstream's `ETag`.
     pub etag: Option<String>,
@@ -44,20 +46,16 @@ pub struct ManifestHead {
     pub etag: Option<String>,
 }
 
-/// Fetches a manifest, reads it to its end and hashes it. If `is_probe`, no client has asked for it, and a fault does not count
-/// against the upstream.
+/// Fetches a manifest, reads it to its end and hashes it.
 pub async fn get(
     client: &UpstreamClient,
     view: &UpstreamView,
     repository: &RepositoryName,
     reference: &Reference,
-    is_probe: bool,
+    purpose: Purpose,
     deadline: &Deadline,
 ) -> Result<UpstreamAnswer<FetchedManifest>, UpstreamFault> {
-    let mut request = request("manifest_get", repository, reference, deadline);
-    if is_probe {
-        request.purpose = Purpose::Probe;
-    }
+    let request = request(RequestKind::ManifestGet, purpose, repository, reference, deadline);
     let response = match request.send(client, view).await? {
         UpstreamAnswer::Here(response) => response,
         UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
@@ -79,13 +77,15 @@ pub async fn get(
         client.count_damage(view, &deadline.initiator());
         UpstreamFault::Damaged(cause)
     };
-    // Clients cannot make this check, because they only see the gateway's own header.
+    // The body is checked against the upstream's `Docker-Content-Digest`. Clients cannot do that themselves, because
+    // they see only the digest that the gateway computes.
     if let Some(stated_digest) = stated_digest
         && Digest::of(stated_digest.algorithm(), &bytes) != stated_digest
     {
         return Err(damaged("the manifest does not match its Docker-Content-Digest header".to_owned()));
     }
-    // The registry's digest algorithm is kept, because each revalidation compares digests.
+    // The digest is computed with the algorithm that the request or the registry used. Revalidation compares it with
+    // the registry's digest, so the algorithms must match.
     let named_digest = reference.digest().or(stated_digest.as_ref());
     let algorithm = named_digest.map_or(Algorithm::Sha256, Digest::algorithm);
     let digest = Digest::of(algorithm, &bytes);
@@ -94,8 +94,8 @@ pub async fn get(
     {
         return Err(damaged(format!("the manifest has digest {digest}, expected {expected}")));
     }
-    // For a tag, a sign-in page with status 200 would be served as the image for a day. For a digest, the bytes
-    // match and are a blob.
+    // The body is not a manifest. For a tag that is a fault: a sign-in page with status 200 would otherwise be cached
+    // as the image. For a digest, the bytes match it, so the digest belongs to a blob and not to a manifest.
     if !manifest::is_document(&bytes) {
         return if reference.digest().is_some() {
             Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound))
@@ -103,7 +103,7 @@ pub async fn get(
             Err(UpstreamFault::BadAnswer("the response for a tag is not a manifest".to_owned()))
         };
     }
-    // GitLab answers the fallback tag of referrers with the image itself.
+    // When asked for the referrers fallback tag (`sha256-<digest>`), GitLab returns the image with that digest itself.
     if reference.tag().and_then(Tag::subject) == Some(digest) {
         return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound));
     }
@@ -119,8 +119,7 @@ pub async fn head(
     reference: &Reference,
     deadline: &Deadline,
 ) -> Result<UpstreamAnswer<ManifestHead>, UpstreamFault> {
-    let mut request = request("manifest_head", repository, reference, deadline);
-    request.method = Method::HEAD;
+    let request = request(RequestKind::ManifestHead, Purpose::Pull, repository, reference, deadline);
     match request.send(client, view).await {
         Ok(UpstreamAnswer::Here(response)) => {
             let digest = header(&response.headers, &DOCKER_CONTENT_DIGEST).and_then(|text| text.parse().ok());
@@ -135,16 +134,16 @@ pub async fn head(
 }
 
 fn request<'a>(
-    kind: &'static str,
+    kind: RequestKind,
+    purpose: Purpose,
     repository: &'a RepositoryName,
     reference: &Reference,
     deadline: &'a Deadline,
 ) -> UpstreamRequest<'a> {
-    let mut request = UpstreamRequest::get(kind, repository, format!("manifests/{reference}"), deadline);
+    let mut request = UpstreamRequest::new(kind, repository, format!("manifests/{reference}"), deadline);
     request.headers.insert(ACCEPT, HeaderValue::from_static(MANIFEST_ACCEPT));
-    if reference.tag().is_some_and(|tag| tag.subject().is_some()) {
-        request.purpose = Purpose::Optional;
-    }
+    let is_signature = reference.tag().is_some_and(|tag| tag.subject().is_some());
+    request.purpose = if is_signature && purpose == Purpose::Pull { Purpose::Optional } else { purpose };
     request
 }
 
@@ -152,8 +151,8 @@ fn etag(headers: &HeaderMap) -> Option<String> {
     header(headers, &ETAG).filter(|etag| etag.len() <= UPSTREAM_ETAG_MAX).map(str::to_owned)
 }
 
-/// The digest of a signed schema 1 manifest covers its payload without the signatures, so neither clients nor this
-/// cache can compare it with the bytes.
+/// The refusal of a signed schema 1 manifest. Its digest covers only the payload without the signatures, so it cannot
+/// be verified by hashing the received bytes.
 fn signed_schema_1() -> UpstreamDenial {
     UpstreamDenial {
         status: StatusCode::UNSUPPORTED_MEDIA_TYPE,

@@ -1,5 +1,5 @@
-//! The image index that lists referrers (distribution specification, "Listing Referrers"). Pure. Descriptors are passed
-//! on byte for byte, including annotations and unknown fields.
+//! The image index that lists referrers (distribution specification, "Listing Referrers"). Does no I/O. Descriptors are
+//! passed on byte for byte, including annotations and unknown fields.
 
 use std::collections::HashSet;
 
@@ -44,7 +44,8 @@ fn descriptors(bytes: &[u8]) -> Result<Vec<(DescriptorOutline, &RawValue)>, NotA
     index.manifests.unwrap_or_default().into_iter().map(|raw| Ok((outline(raw)?, raw))).collect()
 }
 
-/// The pages of one list as one index that can be stored as a manifest. `None` if the list is empty.
+/// Merges the pages of a referrers list into one image index that can be stored as a manifest. `None` if the list is
+/// empty.
 pub(super) fn of_pages(pages: &[Bytes]) -> Result<Option<Bytes>, NotAnIndex> {
     let index = union(pages, None)?;
     if index.len() as u64 > limits::MANIFEST_MAX_BYTES || !pages.iter().all(|page| manifest::is_document(page)) {

@@ -19,7 +19,8 @@ use crate::requests::deadline::Deadline;
 
 type Body = BoxStream<'static, Result<Bytes, ExchangeError>>;
 
-/// Reports to the circuit breaker how a body ended. A response whose body stalls is a fault.
+/// Wraps a response body, and tells the circuit breaker whether it arrived completely. A body that stalls counts as a
+/// failure of the upstream.
 pub(super) struct TrackedBody {
     body: Body,
     guard: Option<RequestGuard>,
@@ -55,14 +56,16 @@ impl Stream for TrackedBody {
 
 impl Drop for TrackedBody {
     fn drop(&mut self) {
-        // A reader that stops before the deadline is no fault of the upstream.
+        // If the body is dropped before the deadline, its consumer has lost interest. Only a later drop counts as a
+        // timeout of the upstream.
         if self.deadline.remaining().is_zero() {
             self.finish(Err(self.deadline.over()));
         }
     }
 }
 
-/// Reads a body of at most `max` bytes and checks it against `Content-Length`. `content` names it in faults.
+/// Reads a body of at most `max` bytes and checks it against `Content-Length`. `content` is what error messages call
+/// the body, such as "token".
 pub(crate) async fn read_body(
     mut response: HttpResponse,
     mut body: Buffer,
@@ -83,7 +86,8 @@ pub(crate) async fn read_body(
         }
         body.push(&chunk)?;
     }
-    // A tag has no digest to check against, so a truncated body would become its new content.
+    // A manifest that is requested by tag may have no digest to check against, so a truncated body could be cached as
+    // the tag's new content.
     if expected_length.is_some_and(|expected_length| expected_length != body.len() as u64) {
         return Err(UpstreamFault::Connection(format!("the {content} ended before its Content-Length")));
     }

@@ -1,5 +1,5 @@
-//! What a request to an upstream adds to the statistics. It counts for the registry and the account of the first
-//! client that waits for it.
+//! Records requests to upstreams in the usage statistics. If several clients share a request, it is attributed to the
+//! registry and the account of the first one.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,18 +18,21 @@ use tokio::time::Instant;
 
 use super::classify_response::is_head_inconclusive;
 use crate::error::{UpstreamAnswer, UpstreamFault};
+use crate::request_kind::{Purpose, RequestKind};
 
-/// A long download is counted in parts of this size, so that its bytes are in the half hours in which they arrived.
+/// A long download is added to the statistics each time this many bytes have arrived, so that the bytes count for the
+/// half hour in which they were received.
 const COUNT_EVERY_BYTES: u64 = 16 * 1024 * 1024;
 
-/// Takes the counts of requests to upstreams.
+/// A callback that adds the counts of upstream requests to the usage statistics.
 pub type StatisticsSink = Arc<dyn Fn(StatisticsRow) + Send + Sync>;
 
 /// Counts one request for the registry of the client that caused it.
 pub(crate) struct RequestCounter {
     sink: StatisticsSink,
     clock: Arc<dyn Clock>,
-    /// `None` for work in the background that belongs to no registry. It is not counted.
+    /// The registry that the request is attributed to. `None` for background work that belongs to no registry; such a
+    /// request is not counted.
     registry: Option<RegistryId>,
     upstream: UpstreamId,
     client: ClientKey,
@@ -45,34 +48,37 @@ impl RequestCounter {
         Self { sink, clock, registry: requester.registry, upstream, client: requester.client.clone() }
     }
 
-    /// The circuit breaker has refused the request.
+    /// Counts a request that was not sent because the circuit breaker is open.
     pub(crate) fn paused(&self) {
         self.add_total(Counts { paused_requests: 1, ..Counts::default() });
     }
 
-    /// Counts the request, and the body of a manifest or blob while it is read. `waited` excludes the queues of this gateway.
+    /// Counts a finished request, and wraps the body of a manifest or blob so that its bytes are counted as they are
+    /// read. `waited` is the time until the response, without the time in this gateway's queues.
     pub(super) fn answered(
         self,
-        kind: &str,
+        kind: RequestKind,
         answer: &mut Result<UpstreamAnswer<HttpResponse>, UpstreamFault>,
         waited: Duration,
     ) {
         self.add_total(request_counts(kind, answer.as_ref().err(), waited));
         let Ok(UpstreamAnswer::Here(response)) = answer else { return };
-        if kind == "manifest_get" {
+        if kind == RequestKind::ManifestGet {
             let download = Counts { manifest_downloads: 1, ..Counts::default() };
             self.add_total(download);
             self.add(Series::Accounts, account_name(&self.client), download);
         }
         match kind {
-            // Tags are checked however few bytes are downloaded, so their latency would distort the speed.
-            "manifest_get" | "blob_range" => self.count_body(response, Duration::ZERO),
-            "blob_get" => self.count_body(response, waited),
+            // The wait for a manifest's headers is left out of the download time. Manifests are tiny, so their latency
+            // would distort the download speed.
+            RequestKind::ManifestGet | RequestKind::BlobRange => self.count_body(response, Duration::ZERO),
+            RequestKind::BlobGet => self.count_body(response, waited),
             _ => {}
         }
     }
 
-    /// Counts a body while it is read. `waited` is added to its time.
+    /// Wraps the response body, so that its bytes and its download time are counted as it is read. `waited` is added to
+    /// the download time.
     pub(super) fn count_body(self, response: &mut HttpResponse, waited: Duration) {
         let body = std::mem::replace(&mut response.body, futures::stream::empty().boxed());
         let counts = Counts { download_micros: micros(waited), ..Counts::default() };
@@ -97,14 +103,14 @@ impl RequestCounter {
     }
 }
 
-fn request_counts(kind: &str, fault: Option<&UpstreamFault>, waited: Duration) -> Counts {
+fn request_counts(kind: RequestKind, fault: Option<&UpstreamFault>, waited: Duration) -> Counts {
     let sent = Counts { upstream_requests: 1, response_micros: micros(waited), ..Counts::default() };
     match fault {
         Some(UpstreamFault::QueueFull) => Counts::default(),
         Some(UpstreamFault::Paused { .. }) => Counts { paused_requests: 1, ..Counts::default() },
         None | Some(UpstreamFault::Denied(_) | UpstreamFault::Full(_)) => sent,
-        Some(_) if matches!(kind, "blob_head" | "blob_probe" | "blob_range") => sent,
-        Some(fault) if kind == "manifest_head" && is_head_inconclusive(fault) => sent,
+        Some(_) if kind.purpose() == Purpose::Probe => sent,
+        Some(fault) if kind == RequestKind::ManifestHead && is_head_inconclusive(fault) => sent,
         Some(_) => Counts { upstream_faults: 1, ..sent },
     }
 }
@@ -121,11 +127,12 @@ fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Counts the bytes of a body, and the time in which its reader waited for them. A slow reader does not make the upstream look slow.
+/// Counts the bytes of a body, and the time in which its reader waited for them. Only that time counts, so that a slow
+/// reader does not make the upstream look slow.
 struct CountedBody {
     body: BoxStream<'static, Result<Bytes, ExchangeError>>,
     counter: RequestCounter,
-    /// Not yet passed to the sink.
+    /// The bytes and the time that have not been added to the statistics yet.
     counts: Counts,
     waiting_since: Option<Instant>,
 }
@@ -175,18 +182,18 @@ mod tests {
         let status = |status| Some(UpstreamFault::of_status(status, None));
         let timeout = UpstreamFault::timeout(Duration::from_secs(1));
         for (kind, fault, requests_faults_paused) in [
-            ("manifest_get", None, (1, 0, 0)),
-            ("manifest_get", status(StatusCode::BAD_GATEWAY), (1, 1, 0)),
-            ("manifest_get", status(StatusCode::TOO_MANY_REQUESTS), (1, 1, 0)),
-            ("manifest_get", status(StatusCode::METHOD_NOT_ALLOWED), (1, 1, 0)),
-            ("manifest_head", status(StatusCode::METHOD_NOT_ALLOWED), (1, 0, 0)),
-            ("blob_get", Some(timeout.clone()), (1, 1, 0)),
-            ("blob_get", Some(timeout.paused(Duration::from_secs(1))), (0, 0, 1)),
-            ("blob_get", Some(UpstreamFault::QueueFull), (0, 0, 0)),
+            (RequestKind::ManifestGet, None, (1, 0, 0)),
+            (RequestKind::ManifestGet, status(StatusCode::BAD_GATEWAY), (1, 1, 0)),
+            (RequestKind::ManifestGet, status(StatusCode::TOO_MANY_REQUESTS), (1, 1, 0)),
+            (RequestKind::ManifestGet, status(StatusCode::METHOD_NOT_ALLOWED), (1, 1, 0)),
+            (RequestKind::ManifestHead, status(StatusCode::METHOD_NOT_ALLOWED), (1, 0, 0)),
+            (RequestKind::BlobGet, Some(timeout.clone()), (1, 1, 0)),
+            (RequestKind::BlobGet, Some(timeout.paused(Duration::from_secs(1))), (0, 0, 1)),
+            (RequestKind::BlobGet, Some(UpstreamFault::QueueFull), (0, 0, 0)),
         ] {
             let counts = request_counts(kind, fault.as_ref(), Duration::ZERO);
             let counted = (counts.upstream_requests, counts.upstream_faults, counts.paused_requests);
-            assert_eq!(counted, requests_faults_paused, "{kind} {fault:?}");
+            assert_eq!(counted, requests_faults_paused, "{kind:?} {fault:?}");
         }
     }
 }

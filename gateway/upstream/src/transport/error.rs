@@ -4,21 +4,9 @@ use std::time::Duration;
 
 use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress};
 use roadstead_https::{Proxy, plain_error};
+use roadstead_storage::error::with_causes;
 
 use super::private_addresses::Unresolved;
-
-/// An error with its causes, which reqwest's own text leaves out.
-pub(super) fn chain(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut text = error.to_string();
-    for cause in causes(error).skip(1) {
-        let cause_text = cause.to_string();
-        if !text.contains(&cause_text) {
-            text.push_str(": ");
-            text.push_str(&cause_text);
-        }
-    }
-    text
-}
 
 fn causes<'a>(
     error: &'a (dyn std::error::Error + 'static),
@@ -26,7 +14,7 @@ fn causes<'a>(
     std::iter::successors(Some(error), |error| error.source())
 }
 
-/// Whether the server has closed an HTTP/1.1 connection in place of a response.
+/// Whether the server has closed an HTTP/1.1 connection without sending a complete response.
 pub(super) fn is_closed_unanswered(error: &reqwest::Error) -> bool {
     causes(error).filter_map(|cause| cause.downcast_ref()).any(hyper::Error::is_incomplete_message)
 }
@@ -56,7 +44,8 @@ const CLOSED_CONNECTION_TEXTS: [&str; 4] =
 
 /// Advice for a TLS session that could not be established, if the cause is known.
 ///
-/// The text decides, because the HTTP/2 client passes on nothing else of a connection error.
+/// The cause is recognised by the text of the error, because the HTTP/2 client keeps only the text of a connection
+/// error.
 fn remedy(error: &(dyn std::error::Error + 'static), text: &str, over_tls: bool) -> Option<&'static str> {
     if text.contains("invalid peer certificate: UnknownIssuer") {
         return Some(SEE_AUTHORITIES);
@@ -72,7 +61,8 @@ fn remedy(error: &(dyn std::error::Error + 'static), text: &str, over_tls: bool)
     if let Some(advice) = roadstead_https::advice(text) {
         return Some(advice);
     }
-    // With TLS 1.3, a server refuses the client after it has begun to send, and the alert is often lost.
+    // With TLS 1.3, a server rejects a client certificate only after the client has begun to send its request. The
+    // alert is then often lost, and the client sees only a closed connection.
     let is_closed = |cause: &hyper::Error| cause.is_canceled() || cause.is_closed();
     let is_closed = causes(error).filter_map(|cause| cause.downcast_ref()).any(is_closed);
     let text = text.to_ascii_lowercase();
@@ -92,7 +82,7 @@ pub(super) fn exchange_error(error: reqwest::Error, timeout: Duration, proxy: Op
     if let (None, Some(unresolved)) = (&proxy, causes(&error).find_map(|cause| cause.downcast_ref::<Unresolved>())) {
         return ExchangeError::Connection(unresolved.to_string());
     }
-    // The URL of a redirect target contains a signature.
+    // The URL is removed from the error, because the URL of a redirect target contains a signature.
     connection_error(&error.without_url(), over_tls, proxy.filter(|_| connecting))
 }
 
@@ -101,7 +91,7 @@ pub(super) fn connection_error(
     over_tls: bool,
     proxy: Option<&Proxy>,
 ) -> ExchangeError {
-    let original = chain(error);
+    let original = with_causes(error);
     let mut text = plain_error(&original);
     if let Some(remedy) = remedy(error, &original, over_tls) {
         text = format!("{text} ({remedy})");

@@ -1,5 +1,6 @@
-//! Requests for `https://[IPv6]` through a proxy. reqwest 0.13.5 passes the brackets to TLS as part of the server's name, and
-//! fails (<https://github.com/seanmonstar/reqwest/issues/3094>). This is its connector without that step.
+//! Requests for `https://[IPv6]` through a proxy. reqwest 0.13.5 passes the brackets to TLS as part of the server's
+//! name, and fails (<https://github.com/seanmonstar/reqwest/issues/3094>). This module builds an equivalent connector
+//! that leaves the brackets out.
 
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -15,7 +16,7 @@ pub(super) fn tunnel_client(builder: &Builder, proxy: &Proxy, tls: ClientConfig)
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
-    tcp.set_connect_timeout(Some(limits::UPSTREAM_CONNECT_TIMEOUT));
+    tcp.set_connect_timeout(Some(limits::HTTP_CONNECT_TIMEOUT));
     let mut proxy_tls = tls.clone();
     proxy_tls.alpn_protocols.clear();
     let mut tunnel = Tunnel::new(proxy.target.uri().clone(), HttpsConnector::from((tcp, proxy_tls)));

@@ -4,7 +4,6 @@
 pub mod connection_settings;
 mod error;
 mod ipv6_tunnel;
-pub mod loop_header;
 pub mod observed_exchange;
 pub mod private_addresses;
 pub(crate) mod replaceable_exchange;

@@ -1,11 +1,13 @@
-//! Observes each HTTP request to an upstream: adds its span to the trace of its pull, and passes the `Date` of its response to the
-//! reference clock.
+//! Observes each HTTP request to an upstream or an identity provider: names this cluster in its `CDN-Loop` header, adds
+//! its span to the trace of its pull, and passes the `Date` of an upstream's response on, for checking this gateway's
+//! clock.
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use http::HeaderValue;
 use http::header::DATE;
+use roadstead_base::headers::loop_detection::{CDN_LOOP, ClusterNames};
 use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, HttpExchange, HttpRequest, HttpResponse};
 use roadstead_base::reference_clock::{ReferenceClock, TimeSource};
 use roadstead_proto::configuration::registry::GroupId;
@@ -14,9 +16,11 @@ use roadstead_proto::trace::{Span, SpanKind, TRACEPARENT, TraceContext};
 
 use crate::requests::classify_response::date;
 
-/// See the module documentation.
+/// Wraps an HTTP transport. It adds a `CDN-Loop` header and a tracing span to each request, and uses the `Date` of
+/// upstream responses to check this gateway's clock.
 pub struct ObservedExchange {
     pub inner: Arc<dyn HttpExchange>,
+    pub names: ClusterNames,
     pub clock: Arc<ReferenceClock>,
 }
 
@@ -25,7 +29,8 @@ fn describe(span: &mut Span, request: &mut HttpRequest, context: TraceContext) {
     span.text("http.request.method", &request.method);
     span.text("server.address", url.host_str().unwrap_or_default());
     span.number("server.port", url.port_or_known_default().unwrap_or_default());
-    // The address that a redirect names may contain a signature, and its host is no part of the trace.
+    // Only the upstream itself gets the `traceparent` header and has its path recorded. The URL of a redirect target
+    // may contain a signature.
     let is_upstream = request.referred_by.is_none();
     let path = if is_upstream { url.path() } else { "/REDACTED" };
     span.text("url.full", format_args!("{}{path}", url.origin().ascii_serialization()));
@@ -37,12 +42,19 @@ fn describe(span: &mut Span, request: &mut HttpRequest, context: TraceContext) {
 #[async_trait]
 impl HttpExchange for ObservedExchange {
     async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
+        // `CDN-Loop` can also be added to requests for signed URLs, because their signatures do not cover it.
+        if let Some(names) = self.names.header() {
+            request.headers.insert(CDN_LOOP, names);
+        }
         let mut span = Span::begin(SpanKind::Client, || request.method.to_string());
         if let Some(context) = span.context() {
             describe(&mut span, &mut request, context);
         }
-        // Redirects lead to caches, which may repeat an old date.
-        let server = request.referred_by.is_none().then(|| request.url.authority().to_owned());
+        // Only the upstream's own `Date` header is used to check this gateway's clock. Redirects lead to CDN caches,
+        // which may repeat an old date. Requests to identity providers, recognisable by having no group, are left out
+        // too.
+        let is_upstream = request.referred_by.is_none() && request.group.is_some();
+        let server = is_upstream.then(|| request.url.authority().to_owned());
         let source = if request.group == Some(GroupId(1)) {
             TimeSource::UpstreamOfFirstGroup
         } else {
@@ -56,7 +68,7 @@ impl HttpExchange for ObservedExchange {
             }
         }
         span.end(match &response {
-            // A challenge and "not here" are parts of pulls that succeed.
+            // A 401 (challenge) and a 404 (miss) are not errors, because they also occur in pulls that succeed.
             Ok(response) if response.status.as_u16() < 400 || matches!(response.status.as_u16(), 401 | 404) => None,
             Ok(response) => Some(response.status.canonical_reason().unwrap_or("_OTHER")),
             Err(ExchangeError::Timeout(_)) => Some("timeout"),

@@ -7,9 +7,9 @@
 //! ```
 //!
 //! The policy applies to the address of each connection, so that a name that resolves to another address later (DNS
-//! rebinding) gains nothing. An opened network is open to the upstreams in it, and to their redirects and token realms
-//! within it. It stays closed to the redirects and token realms of all other upstreams. An HTTP proxy resolves names
-//! itself and applies its own policy; addresses in URLs are still checked here.
+//! rebinding) gains nothing. A private network that the operator has allowed ("opened") is open to the upstreams in it,
+//! and to their redirects and token realms within it. It stays closed to the redirects and token realms of all other
+//! upstreams. An HTTP proxy resolves names itself and applies its own policy; addresses in URLs are still checked here.
 //!
 //! A connection test does not reveal what a name resolves to: a reader could map the internal DNS by the difference between "closed"
 //! and "not found". In an opened network, neither its message nor its duration distinguishes a closed port from an open one.
@@ -31,8 +31,8 @@ use url::{Host, Url};
 
 use crate::error::UNRESOLVED;
 
-/// Networks that are closed to upstreams unless they are opened, with a description, from the IANA registries of
-/// special-purpose addresses. The first match provides the description.
+/// The networks that upstream requests must not reach unless the operator allows them, each with a description. They
+/// come from the IANA registries of special-purpose addresses. The first match provides the description.
 const CLOSED: [(&str, &str); 27] = [
     ("127.0.0.0/8", "loopback"),
     ("::1/128", "loopback"),
@@ -58,13 +58,13 @@ const CLOSED: [(&str, &str); 27] = [
     ("ff00::/8", "multicast"),
     ("240.0.0.0/4", "reserved"),
     ("100::/64", "discarded"),
-    // These addresses embed others at positions that only the operator of the network knows.
+    // Addresses in the next networks embed other addresses, at positions that only the operator of the network knows.
     ("64:ff9b:1::/48", "translated to inner addresses"),
     ("2001::/32", "a tunnel"),
     ("5f00::/16", "for segment routing"),
 ];
 
-/// The addresses that upstreams may have: all public ones and the opened networks.
+/// The addresses that upstreams may have: all public ones and the private networks that the operator has allowed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NetworkPolicy {
     opened: Vec<IpNet>,
@@ -73,24 +73,25 @@ pub struct NetworkPolicy {
 /// The networks that a request may reach.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NetworkReach {
-    /// Public addresses and all opened networks.
+    /// Public addresses and all private networks that the operator has allowed.
     Opened,
     /// Public addresses and these networks.
     Within(Arc<[IpNet]>),
 }
 
-/// Concurrent name lookups. The system's resolver blocks a thread for each, and files need threads too.
+/// Most concurrent DNS lookups. The system's resolver blocks a thread for each, and file I/O needs the same thread
+/// pool.
 const LOOKUPS_MAX: usize = 128;
 const LOOKUPS_OF_A_GROUP_MAX: usize = 32;
 
 tokio::task_local! {
     /// The group that a request is sent for.
     static GROUP: Option<GroupId>;
-    /// Limits the names that are resolved for a request.
+    /// The networks that the host names of the current request may resolve to.
     static REACH: NetworkReach;
 }
 
-/// Runs a request for a group, which limits its name lookups.
+/// Runs a request whose DNS lookups count against the concurrency limit of `group`.
 pub async fn on_behalf_of<T>(group: Option<GroupId>, request: impl Future<Output = T>) -> T {
     GROUP.scope(group, request).await
 }
@@ -108,12 +109,12 @@ impl NetworkReach {
         }
     }
 
-    /// Runs a request within this limit.
+    /// Runs `request`, and lets its host names resolve only to addresses in the networks that `self` allows.
     pub async fn limit<T>(self, request: impl Future<Output = T>) -> T {
         REACH.scope(self, request).await
     }
 
-    /// The limit that applies to the caller.
+    /// The networks that the current task may reach: those set by `limit`, or else all that the policy allows.
     pub(super) fn of_caller() -> Self {
         REACH.try_with(Clone::clone).unwrap_or(Self::Opened)
     }
@@ -142,7 +143,7 @@ impl NetworkPolicy {
     /// Checks whether an address may be connected to.
     ///
     /// # Errors
-    /// If it is closed: why, and how to open it.
+    /// If the address is forbidden. The error says why, and how the operator can allow it.
     pub fn check(&self, address: IpAddr) -> Result<(), ForbiddenAddress> {
         let is_open = |address: IpAddr| self.opened.iter().any(|network| network.contains(&address));
         if is_open(address) {
@@ -157,10 +158,11 @@ impl NetworkPolicy {
         Ok(())
     }
 
-    /// Checks a URL whose host is an address. A name is checked when it is resolved.
+    /// Checks a URL whose host is an IP address against the network policy. A host name passes here, and is checked
+    /// when it is resolved.
     ///
     /// # Errors
-    /// As [`Self::check`].
+    /// If the policy forbids the address.
     pub fn check_url(&self, url: &Url) -> Result<(), ForbiddenAddress> {
         match url.host() {
             Some(Host::Ipv4(address)) => self.check(address.into()),
@@ -219,7 +221,7 @@ impl NameResolver for SystemNames {
     }
 }
 
-/// Resolves names for connections, and leaves out the addresses that the policy closes.
+/// Resolves names for connections, and leaves out the addresses that the network policy forbids.
 #[derive(Debug)]
 pub(super) struct GuardedResolver {
     resolver: Arc<dyn NameResolver>,
@@ -250,12 +252,12 @@ impl GuardedResolver {
     /// Checks the target of a request, as far as that is possible before its name is resolved.
     ///
     /// # Errors
-    /// If the target is closed.
+    /// If the network policy forbids the target.
     pub(crate) async fn admit(&self, url: &Url) -> Result<(), ExchangeError> {
         self.policy.check_url(url)?;
         match url.host() {
-            // The name of a proxy is resolved without a check, for requests through the proxy. Requests to that host
-            // itself are checked here.
+            // The resolver exempts the names of HTTP proxies from the network policy. A request whose target is the
+            // proxy's own host must not benefit from that, so it is checked here.
             Some(Host::Domain(host)) if self.proxies.contains(host) => {
                 let addresses = self.addresses(host).await;
                 for address in addresses.map_err(|error| ExchangeError::Connection(Unresolved(error).to_string()))? {
@@ -267,12 +269,13 @@ impl GuardedResolver {
         }
     }
 
-    /// The networks that a request may reach if the response of another server led to it: public ones, and the opened
-    /// ones that the server is in. `target` includes whether a proxy resolves the name.
+    /// The networks that a request may reach if a redirect or token realm of another server led to it: public networks,
+    /// and the allowed private networks that contain that server. `target` is the URL, and whether a proxy resolves its
+    /// name.
     ///
     /// # Errors
-    /// If the target is in none of them, or its name does not resolve. A connection to it could exist from an earlier
-    /// request.
+    /// If the target is in none of these networks, or its name does not resolve. This is checked before the request,
+    /// because a pooled connection from an earlier request would bypass the resolver.
     pub(super) async fn reach(
         &self,
         referred_by: ReferredBy,
@@ -307,23 +310,24 @@ impl GuardedResolver {
     /// Checks whether a new upstream may have this URL, as its name resolves now.
     ///
     /// # Errors
-    /// If all addresses of the name are closed.
+    /// If all addresses of the name are forbidden by the network policy.
     pub(crate) async fn check_address(&self, url: &Url, is_proxied: bool) -> Result<(), ForbiddenAddress> {
         self.policy.check_url(url)?;
         let Some(Host::Domain(host)) = url.host().filter(|_| !is_proxied) else { return Ok(()) };
-        let addresses = tokio::time::timeout(limits::UPSTREAM_CONNECT_TIMEOUT, self.addresses(host)).await;
+        let addresses = tokio::time::timeout(limits::HTTP_CONNECT_TIMEOUT, self.addresses(host)).await;
         let Ok(Ok(addresses)) = addresses else { return Ok(()) };
         allowed(&self.policy, addresses).map(drop)
     }
 
-    /// Whether the connection error for this URL would reveal something about an opened network. The error for a public
-    /// address does not. A name that does not resolve counts as internal; otherwise, internal names could be found by
-    /// trying. Behind a proxy, the error names the proxy, and the address is unknown.
+    /// Whether a connection error for this URL could reveal something about a private network that the operator has
+    /// allowed for upstreams. The error for a public address does not. A name that does not resolve counts as internal,
+    /// because otherwise internal names could be found by trial. Behind a proxy the result is `true`: the error names
+    /// the proxy, and the address is unknown.
     pub(crate) async fn reveals_network(&self, url: &Url, is_proxied: bool) -> bool {
         if is_proxied || self.policy.opened().is_empty() {
             return is_proxied;
         }
-        let addresses = tokio::time::timeout(limits::UPSTREAM_CONNECT_TIMEOUT, self.resolve_url((url, false))).await;
+        let addresses = tokio::time::timeout(limits::HTTP_CONNECT_TIMEOUT, self.resolve_url((url, false))).await;
         let addresses = addresses.unwrap_or_else(|_| Ok(Vec::new())).unwrap_or_default();
         let public = NetworkPolicy::default();
         addresses.is_empty() || addresses.iter().any(|address| public.check(*address).is_err())
@@ -349,7 +353,7 @@ impl Resolve for SharedResolver {
     }
 }
 
-/// The addresses that may be connected to. Fails only if all of them are closed.
+/// Filters `addresses` down to those that the network policy allows. Fails only if it forbids all of them.
 fn allowed(policy: &NetworkPolicy, addresses: Vec<IpAddr>) -> Result<Vec<IpAddr>, ForbiddenAddress> {
     let mut forbidden = None;
     let mut open = Vec::with_capacity(addresses.len());

@@ -18,7 +18,7 @@ impl ReplaceableExchange {
         Self(ArcSwap::from_pointee(exchange))
     }
 
-    /// Running requests keep their connections. Later ones open new connections.
+    /// Switches to a new transport. Running requests keep their connections, and later requests open new ones.
     pub fn replace(&self, exchange: ReqwestExchange) {
         self.0.store(Arc::new(exchange));
     }

@@ -22,29 +22,31 @@ use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, HttpExchang
 use roadstead_https::Proxies;
 use roadstead_proto::configuration::upstream::UpstreamUrl;
 use roadstead_proto::limits;
+use roadstead_storage::error::with_causes;
 use url::{Host, Url};
 
 use super::connection_settings::{Certificates, ConnectionSettings, HttpVersion, Transport};
-use super::error::{chain, connection_error, exchange_error, is_closed_unanswered};
+use super::error::{connection_error, exchange_error, is_closed_unanswered};
 use super::ipv6_tunnel::{TunnelClient, tunnel_client};
 use super::private_addresses::{
     GuardedResolver, NameResolver, NetworkReach, SharedResolver, SystemNames, on_behalf_of,
 };
 
-/// How long an unused connection to an upstream is kept, as in Go's clients. A NAT forgets it after four minutes at the earliest.
+/// How long an idle connection to an upstream is kept, as in Go's HTTP client. This is safely below the four minutes
+/// after which a NAT may drop the connection.
 const UPSTREAM_CONNECTION_IDLE: Duration = Duration::from_secs(90);
-/// Unused connections kept per upstream host: several times as many as one node's pull opens at once.
+/// Unused connections kept per upstream host: several times as many as the pull of one client opens at once.
 const UPSTREAM_CONNECTIONS_IDLE_MAX: usize = 32;
-/// Flow control window of an HTTP/2 response. With a latency of 80 ms, 8 MiB allow 100 MB/s and the protocol's 64 KiB
-/// 0.8 MB/s. The window is fixed, not adaptive, because it also limits memory.
+/// Flow control window of an HTTP/2 response. With a latency of 80 ms, 8 MiB allow 100 MB/s, whereas the default of 64
+/// KiB allows only 0.8 MB/s. The window is fixed, not adaptive, because it also limits memory.
 const UPSTREAM_HTTP2_STREAM_WINDOW: u32 = 8 * 1024 * 1024;
-/// Flow control window of a whole HTTP/2 connection; an origin has one.
+/// Flow control window of a whole HTTP/2 connection. All HTTP/2 requests to an origin share one connection.
 const UPSTREAM_HTTP2_CONNECTION_WINDOW: u32 = 16 * 1024 * 1024;
 /// Interval of pings on an HTTP/2 connection with outstanding responses. All requests to a host share the connection,
-/// so a dead one (a NAT forgot it) would block them all. With the next constant, less than
-/// `limits::UPSTREAM_HEADER_TIMEOUT`.
+/// so a dead one (dropped by a NAT, for example) would block them all. This interval plus `UPSTREAM_HTTP2_PING_TIMEOUT`
+/// must be less than `limits::UPSTREAM_HEADER_TIMEOUT`.
 const UPSTREAM_HTTP2_PING_EVERY: Duration = Duration::from_secs(10);
-/// How long a ping may stay unanswered while nothing else arrives.
+/// How long an HTTP/2 ping may stay unanswered before the connection is closed as dead.
 const UPSTREAM_HTTP2_PING_TIMEOUT: Duration = Duration::from_secs(5);
 const AGENT: &str = concat!("roadstead/", env!("CARGO_PKG_VERSION"));
 
@@ -53,17 +55,17 @@ const AGENT: &str = concat!("roadstead/", env!("CARGO_PKG_VERSION"));
 pub struct ReqwestExchange {
     default_clients: Clients,
     kept_origins: Arc<Mutex<KeptOrigins>>,
-    /// By host, as URLs write it, and port. Never changed, so it is read without a lock.
-    by_host: HashMap<String, Vec<(u16, Clients)>>,
+    /// The clients for each entry of `transport.connections`.
+    configured: Vec<Clients>,
     resolver: Arc<GuardedResolver>,
     transport: Arc<Transport>,
     by_ca: Arc<Mutex<ClientsByCa>>,
 }
 
 impl fmt::Debug for ReqwestExchange {
-    // Clients contain keys.
+    // The clients are left out, because they contain private keys.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReqwestExchange").field("hosts", &self.by_host.keys()).finish_non_exhaustive()
+        f.debug_struct("ReqwestExchange").finish_non_exhaustive()
     }
 }
 
@@ -72,7 +74,8 @@ impl fmt::Debug for ReqwestExchange {
 #[error("the HTTP client for upstreams cannot be set up: {0}")]
 pub struct TransportError(String);
 
-/// The clients for origins with the same settings. Each has a connection pool that keeps origins apart.
+/// The HTTP clients for all origins that have the same TLS and HTTP settings. Each client pools its connections by
+/// origin.
 #[derive(Clone)]
 struct Clients {
     small: reqwest::Client,
@@ -80,18 +83,21 @@ struct Clients {
     ipv6_tunnel: Option<TunnelClient>,
 }
 
-/// The origins whose idle connections are kept, and when each was last used. Redirects can lead to any number of
-/// origins.
+/// The origins whose idle connections are kept, and when each was last used. The list is bounded, because redirects can
+/// lead to any number of origins.
 #[derive(Default)]
 struct KeptOrigins(HashMap<(String, u16), Instant>);
 
-/// More than a fleet uses within [`UPSTREAM_CONNECTION_IDLE`]: each registry has some hosts for tokens and blobs.
+/// Most origins whose idle connections are kept. It is more than a gateway normally uses within
+/// [`UPSTREAM_CONNECTION_IDLE`], although each registry has several hosts for tokens and blobs.
 const ORIGINS_MAX: usize = 128;
 
-/// The clients for upstreams with certificate authorities of their own: by these, and by the index of the origin's settings.
+/// The clients for upstreams that have their own certificate authorities. The key is the PEM text of the authorities,
+/// and the index of the origin's connection settings if it has any.
 type ClientsByCa = HashMap<(Arc<str>, Option<usize>), Clients>;
 
-/// More than there are private authorities behind a gateway.
+/// Most entries of `ClientsByCa`. It is more than the number of private certificate authorities that a gateway normally
+/// uses.
 const CLIENTS_BY_CA_MAX: usize = 128;
 
 impl KeptOrigins {
@@ -110,55 +116,42 @@ impl KeptOrigins {
 }
 
 impl ReqwestExchange {
-    /// Creates the clients for origins with settings of their own and for all others.
+    /// Creates the HTTP clients: one set for each origin that has its own settings, and a default set for all other
+    /// origins.
     pub fn new(transport: &Transport) -> Result<Self, TransportError> {
         Self::resolving(transport, Arc::new(SystemNames))
     }
 
-    /// Like [`Self::new`], with this name resolver.
+    /// Creates the clients for all origins, and resolves host names with `names` instead of the system's resolver.
     pub fn resolving(transport: &Transport, names: Arc<dyn NameResolver>) -> Result<Self, TransportError> {
         let proxies = [&Proxies::of_process().https, &Proxies::of_process().http].into_iter().flatten();
         let proxies = proxies.filter_map(|proxy| proxy.target.uri().host()).map(str::to_owned).collect();
         let resolver = Arc::new(GuardedResolver::new(names, transport.network.clone(), proxies));
         let default_settings = ConnectionSettings::default();
-        let mut built = vec![(&default_settings, Clients::new(transport, &default_settings, &resolver)?)];
-        let mut by_host: HashMap<String, Vec<(u16, Clients)>> = HashMap::new();
+        let default_clients = Clients::new(transport, &default_settings, &resolver)?;
+        let mut built = vec![(&default_settings, default_clients.clone())];
         for connection in &transport.connections {
             let settings = &connection.settings;
             let clients = match built.iter().find(|(other, _)| *other == settings) {
                 Some((_, clients)) => clients.clone(),
-                None => {
-                    let clients = Clients::new(transport, settings, &resolver)?;
-                    built.push((settings, clients.clone()));
-                    clients
-                }
+                None => Clients::new(transport, settings, &resolver)?,
             };
-            let ports = by_host.entry(connection.host.name().to_owned()).or_default();
-            ports.extend(connection.host.ports().map(|port| (port, clients.clone())));
+            built.push((settings, clients));
         }
-        let (_, default_clients) = built.swap_remove(0);
         Ok(Self {
             default_clients,
             kept_origins: Arc::default(),
-            by_host,
+            configured: built.into_iter().skip(1).map(|(_, clients)| clients).collect(),
             resolver,
             transport: Arc::new(transport.clone()),
             by_ca: Arc::default(),
         })
     }
 
-    fn clients(&self, url: &Url) -> Option<&Clients> {
-        let ports = url.host_str().and_then(|host| self.by_host.get(host));
-        ports
-            .zip(url.port_or_known_default())
-            .and_then(|(ports, port)| ports.iter().find(|(other, _)| *other == port).map(|(_, clients)| clients))
-    }
-
-    /// The clients that trust the authorities of an upstream in addition. Created by its first request.
-    fn clients_with(&self, ca: Arc<str>, url: &Url) -> Result<Clients, TransportError> {
+    /// The clients that also trust an upstream's own certificate authorities, `ca`. They are created on first use.
+    fn clients_with(&self, ca: Arc<str>, configured: Option<usize>) -> Result<Clients, TransportError> {
         let mut by_ca = self.by_ca.lock();
         let connections = &self.transport.connections;
-        let configured = connections.iter().position(|connection| connection.host.is_host_of(url));
         let key = (ca, configured);
         if let Some(clients) = by_ca.get(&key) {
             return Ok(clients.clone());
@@ -168,7 +161,7 @@ impl ReqwestExchange {
         let added = Certificates::from_pem(key.0.as_bytes()).map_err(|error| TransportError(error.to_string()))?;
         settings.authorities = Some(settings.authorities.map_or_else(|| added.clone(), |own| own.and(&added)));
         let clients = Clients::new(&self.transport, &settings, &self.resolver)?;
-        // Settings change, and clients of former ones are not used again.
+        // Clients for outdated certificates accumulate as upstreams are changed, so a full map is emptied.
         if by_ca.len() >= CLIENTS_BY_CA_MAX {
             by_ca.clear();
         }
@@ -183,7 +176,8 @@ impl Clients {
         settings: &ConnectionSettings,
         resolver: &Arc<GuardedResolver>,
     ) -> Result<Self, TransportError> {
-        let build = |http| client(transport, settings, http, resolver).map_err(|error| TransportError(chain(&error)));
+        let build =
+            |http| client(transport, settings, http, resolver).map_err(|error| TransportError(with_causes(&error)));
         let small = build(settings.http)?;
         let bulk = if settings.http == HttpVersion::Auto { build(HttpVersion::Http1)? } else { small.clone() };
         let ipv6_tunnel = Proxies::of_process().https.as_ref().map(|proxy| {
@@ -207,7 +201,7 @@ fn client(
     roadstead_https::client_builder(authorities, settings.identity.as_ref(), http)
         .redirect(reqwest::redirect::Policy::none())
         .dns_resolver(Arc::new(SharedResolver(Arc::clone(resolver))))
-        .connect_timeout(limits::UPSTREAM_CONNECT_TIMEOUT)
+        .connect_timeout(limits::HTTP_CONNECT_TIMEOUT)
         .pool_idle_timeout(UPSTREAM_CONNECTION_IDLE)
         .pool_max_idle_per_host(UPSTREAM_CONNECTIONS_IDLE_MAX)
         .tcp_nodelay(true)
@@ -220,13 +214,17 @@ fn client(
         .build()
 }
 
-/// A body without a length ends with the connection. Some servers close it without the alert of TLS, and Go accepts that. A
-/// truncated body is noticed by its digest or its JSON, as it is without TLS.
+/// The body of a response, with an idle timeout. A body without a length ends with the connection. Some servers close
+/// it without a TLS `close_notify`, which is accepted here as it is by Go's clients. A truncated body is still
+/// detected, by its digest or as invalid JSON.
 fn body(response: reqwest::Response, idle: Duration) -> impl Stream<Item = Result<Bytes, ExchangeError>> {
     let has_end = response.version() > Version::HTTP_11
         || [CONTENT_LENGTH, TRANSFER_ENCODING].iter().any(|name| response.headers().contains_key(name));
     let chunks = response.bytes_stream().take_while(move |chunk| {
-        ready(has_end || !chunk.as_ref().is_err_and(|error| chain(error).contains("without sending TLS close_notify")))
+        ready(
+            has_end
+                || !chunk.as_ref().is_err_and(|error| with_causes(error).contains("without sending TLS close_notify")),
+        )
     });
     futures::stream::try_unfold(chunks, move |mut chunks| async move {
         let next = tokio::time::timeout(idle, chunks.try_next()).await.map_err(|_| ExchangeError::timeout(idle))?;
@@ -267,12 +265,13 @@ impl ReqwestExchange {
             None => NetworkReach::of_caller(),
             Some(referred_by) => self.resolver.reach(referred_by, (&url, proxy.is_some())).await?,
         };
-        let configured = self.clients(&url);
+        let configured = self.transport.connections.iter().position(|connection| connection.host.is_host_of(&url));
         let is_kept = || self.kept_origins.lock().keeps(&url, Instant::now());
         let is_kept = configured.is_some() || is_kept();
-        let with_ca = ca.map(|ca| self.clients_with(ca, &url)).transpose();
+        let with_ca = ca.map(|ca| self.clients_with(ca, configured)).transpose();
         let with_ca = with_ca.map_err(|error| ExchangeError::Connection(error.to_string()))?;
-        let clients = with_ca.as_ref().or(configured).unwrap_or(&self.default_clients);
+        let clients =
+            with_ca.as_ref().or(configured.map(|index| &self.configured[index])).unwrap_or(&self.default_clients);
         let client = if bulk || !is_kept { &clients.bulk } else { &clients.small };
         if !is_kept {
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
@@ -285,7 +284,8 @@ impl ReqwestExchange {
         let sent = async {
             let failed = |error| exchange_error(error, timeout, proxy);
             let Some(tunnel) = clients.ipv6_tunnel.as_ref().filter(|_| needs_tunnel) else {
-                // A server may close an idle connection just when it is used again. Downloads repeat their requests themselves.
+                // A server may close an idle connection just as it is reused, so the request is repeated once. Blob
+                // downloads are not repeated here, because they have their own retries.
                 let again = request.try_clone().filter(|_| !bulk);
                 return match (request.send().await, again) {
                     (Err(error), Some(again)) if is_closed_unanswered(&error) => again.send().await,

@@ -11,7 +11,7 @@ use roadstead_loadtest::puller::{Access, ClientKind, Options, Session, SharedTal
 
 use super::gitlab::job_token;
 
-/// A project, and the image that its job pulls.
+/// The CI jobs of the demo. Each is a GitLab project and the image that its job pulls.
 const JOBS: [(&str, &str); 13] = [
     ("shop/checkout", "all/library/python:3.13"),
     ("shop/checkout", "all/library/postgres:17"),
@@ -28,7 +28,7 @@ const JOBS: [(&str, &str); 13] = [
     ("payments/api", "payments_all/library/golang:1.25"),
 ];
 
-/// A rule denies the first image, and the tag of the second is mistyped.
+/// CI jobs whose pulls are meant to fail. A rule denies the first image, and the tag of the second is mistyped.
 const FAILING_JOBS: [(&str, &str); 2] =
     [("data/reports", "all/library/node:16"), ("shop/search", "all/library/golang:1.52")];
 
@@ -43,7 +43,7 @@ impl Fleet {
         Self { url, access, last_job: 1000 }
     }
 
-    /// Runs each job twice, for a miss and a hit, and then those that fail.
+    /// Runs each job twice, to get a cache miss and a hit. Then runs the jobs that are meant to fail.
     pub(super) async fn run_first_jobs(&mut self) -> anyhow::Result<()> {
         for job in JOBS.repeat(2) {
             self.run_job(job).await?;
@@ -60,7 +60,8 @@ impl Fleet {
         loop {
             tokio::time::sleep(Duration::from_millis(random.random_range(0..1000))).await;
             let jobs = if random.random_ratio(1, 200) { &FAILING_JOBS[..] } else { &JOBS };
-            // Any job can fail once the user changes the settings. The web interface shows that.
+            // The error is ignored. Any job can fail once the user changes the demo's settings, and the web interface
+            // shows such failures.
             let _ = self.run_job(jobs[random.random_range(0..jobs.len())]).await;
         }
     }

@@ -10,7 +10,8 @@ use hyper_util::rt::TokioIo;
 use serde_json::json;
 use tokio::net::TcpListener;
 
-/// The token contains all that the stand-in needs for its response.
+/// Creates a job token. It contains the job id and the project, so that the GitLab stand-in can respond without any
+/// state.
 pub(super) fn job_token(project: &str, job: usize) -> String {
     format!("glcbt-{job}-{project}")
 }

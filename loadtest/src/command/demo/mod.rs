@@ -12,7 +12,7 @@ use std::fs;
 use anyhow::{Context as _, bail, ensure};
 use http::Method;
 use roadstead_loadtest::puller::Access;
-use roadstead_loadtest::registry::{Profile, Upstream};
+use roadstead_synthetic::registry::{Profile, Upstream};
 use serde_json::{Value, json};
 
 use self::fleet::Fleet;
@@ -20,7 +20,7 @@ use super::local_roadstead::{LocalRoadstead, terminated};
 
 pub(super) async fn run() -> anyhow::Result<()> {
     tokio::select! {
-        // The signal handlers are installed before the server starts.
+        // `biased` polls the signals first, so that their handlers are installed before the server starts.
         biased;
         signal = tokio::signal::ctrl_c() => signal?,
         signal = terminated() => signal?,
@@ -38,15 +38,16 @@ async fn serve() -> anyhow::Result<()> {
     let mut roadstead = LocalRoadstead::start(&[&first_upstream, "--anonymous-pull=false"]).await?;
     let access = Access::new(None, None, "linux/amd64".parse().expect("it is a platform"))?;
     create_registries(&roadstead, &upstreams).await?;
-    create_settings(&roadstead, &access.client(true), &gitlab::start().await?).await?;
+    create_settings(&roadstead, &access.client(), &gitlab::start().await?).await?;
 
     eprintln!("Running the first CI jobs");
     let mut fleet = Fleet::new(roadstead.url.clone(), access);
     fleet.run_first_jobs().await?;
-    // The warm-up finds this new build, and the cooldown holds it.
+    // Push a new build of the tag. The warm-up below discovers it, and the registry's cooldown rule withholds it from
+    // clients for now.
     hub.push("library/nginx", "1.29", &upstreams::image(0, 2_200));
-    roadstead.run("cache warm --registry 1 library/nginx:1.29 library/alpine:3.20").await?;
-    roadstead.run("cache warm --registry 1 --every 24h library/nginx:1.29 library/alpine:3.20").await?;
+    roadstead.run("image warm --registry 1 library/nginx:1.29 library/alpine:3.20").await?;
+    roadstead.run("image warm --registry 1 --every 24h library/nginx:1.29 library/alpine:3.20").await?;
 
     print_instructions(&roadstead).await?;
     tokio::select! {
@@ -67,7 +68,8 @@ async fn create_registries(roadstead: &LocalRoadstead, upstreams: &BTreeMap<&str
     Ok(())
 }
 
-/// The sign-in of CI jobs and a cleanup policy, which have no commands.
+/// Configures the sign-in of CI jobs and a cleanup policy through the API, because the command line has no commands for
+/// them.
 async fn create_settings(roadstead: &LocalRoadstead, client: &reqwest::Client, gitlab: &str) -> anyhow::Result<()> {
     let rules = [("shop/**", 1), ("data/**", 1), ("payments/**", 2)]
         .map(|(project, group)| json!({ "project": project, "group_id": group, "role": "reader" }));

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Bandwidth, Config, Fault, Profile, Upstream};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Bandwidth, Config, Fault, Profile, Upstream};
 
-/// The name in `registries.toml`, the behaviour, and the latency in milliseconds.
+/// The demo's upstreams. Each has its name in `registries.toml`, the registry that it imitates, and its latency in
+/// milliseconds.
 const UPSTREAMS: [(&str, Profile, u64); 4] = [
     ("docker-hub", Profile::DockerHub, 40),
     ("dhi", Profile::Dhi, 30),
@@ -14,7 +15,7 @@ const UPSTREAMS: [(&str, Profile, u64); 4] = [
     ("internal", Profile::Plain, 5),
 ];
 
-/// Upstream, repository, tag and kilobytes. Real images are many times as large.
+/// The demo's images, each as upstream, repository, tag and size in kilobytes. The real images are many times as large.
 const IMAGES: [(&str, &str, &str, u64); 13] = [
     ("docker-hub", "library/alpine", "3.20", 380),
     ("docker-hub", "library/golang", "1.25", 6_200),
@@ -44,7 +45,7 @@ pub(super) async fn start() -> std::io::Result<BTreeMap<&'static str, Upstream>>
     Ok(upstreams)
 }
 
-/// Its layers are archives, so that docker and podman can pull it.
+/// A synthetic image whose layers are tar archives, so that docker and podman can unpack it.
 pub(super) fn image(seed: u64, kilobytes: u64) -> Image {
     Image::builder(seed).layers(&[kilobytes * 700, kilobytes * 300]).tar().build()
 }

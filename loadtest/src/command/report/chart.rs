@@ -1,4 +1,5 @@
-//! The median and the slowest pull of each second, for each server. A second often has too few pulls for a 99th percentile.
+//! A chart of the median and the slowest pull of each second, for each server. It shows no 99th percentile, because a
+//! second often has too few pulls for one.
 //!
 //! The plot is 1000 units wide and 100 high.
 
@@ -8,16 +9,17 @@ use super::results::{LoadResult, Measurement, Point};
 const POINTS_MAX: usize = 200;
 /// Times that differ by more than this factor get a logarithmic axis.
 const LINEAR_UP_TO: f64 = 30.0;
-/// The first server has the accent.
+/// The CSS classes of each server's lines. The first server is drawn in the accent colour.
 const LINE_CLASSES: [&str; 3] = ["l-accent", "l-dim", "l-ink dash"];
 
 pub(super) struct Chart {
     pub(super) label: String,
     /// CSS classes and data of the paths, from back to front.
     pub(super) paths: Vec<(&'static str, String)>,
-    /// Pixels from the top, and the label.
+    /// The horizontal grid lines: the distance from the top in pixels, and the label.
     pub(super) grid: Vec<(String, String)>,
-    /// Per cent from the left, and the name.
+    /// The markers for the scenario's events, such as an outage. Each has its distance from the left in per cent, and
+    /// its name.
     pub(super) events: Vec<(f64, String)>,
     pub(super) end: String,
 }
@@ -26,7 +28,8 @@ pub(super) fn line_class(server: &usize) -> &'static str {
     LINE_CLASSES.get(*server).unwrap_or(&"l-dim dash")
 }
 
-/// Several seconds become one point, with their mean median and their slowest pull.
+/// Reduces the timeline to at most `POINTS_MAX` points, each with its x coordinate. A point that merges several seconds
+/// has the weighted mean of their medians, and their slowest pull.
 fn condensed(measurement: &Measurement, seconds: usize) -> Vec<(f64, Point)> {
     let step = seconds.div_ceil(POINTS_MAX);
     let point = |(index, part): (usize, &[Point])| {
@@ -41,7 +44,7 @@ fn condensed(measurement: &Measurement, seconds: usize) -> Vec<(f64, Point)> {
 }
 
 impl Chart {
-    /// `None` if the load has too few points for a line.
+    /// Builds the latency chart of one load. `None` if too few seconds have completed pulls to draw a line.
     pub(super) fn new(result: &LoadResult) -> Option<Self> {
         let seconds = result.servers.iter().map(|server| server.timeline.len()).max()?.max(1);
         let servers: Vec<_> = result.servers.iter().map(|server| condensed(server, seconds)).collect();
@@ -49,8 +52,10 @@ impl Chart {
             points.iter().copied().filter(|(_, point)| point.completed > 0).collect::<Vec<_>>()
         };
         let all: Vec<_> = servers.iter().flat_map(|points| measured(points)).map(|(_, point)| point).collect();
-        (measured(&servers[0]).len() >= 3 && result.load.time.is_some() || measured(&servers[0]).len() >= 10)
-            .then_some(())?;
+        let points_needed = if result.load.time.is_some() { 3 } else { 10 };
+        if measured(&servers[0]).len() < points_needed {
+            return None;
+        }
         let low = all.iter().map(|point| point.p50_ms).fold(f64::MAX, f64::min).max(0.001) / 1.5;
         let high = all.iter().map(|point| point.max_ms).fold(0.002, f64::max);
         let is_linear = high / low < LINEAR_UP_TO;

@@ -1,11 +1,14 @@
-//! Numbers with their units: three digits, decimal prefixes, and a no-break space.
+//! Formats numbers with their units: about three significant digits, decimal prefixes, and a no-break space before the
+//! unit.
 
 pub fn number(value: f64) -> String {
     if value < 99.95 && value.fract() != 0.0 {
         return format!("{value:.*}", if value < 9.995 { 2 } else { 1 });
     }
     let mut digits = format!("{value:.0}");
-    (1..digits.len()).rev().skip(2).step_by(3).for_each(|at| digits.insert(at, ','));
+    for at in (1..digits.len()).rev().skip(2).step_by(3) {
+        digits.insert(at, ',');
+    }
     digits
 }
 

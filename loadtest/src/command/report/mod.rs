@@ -21,7 +21,8 @@ pub(super) struct Report {
     title: String,
     pub(super) passed: bool,
     verdict: String,
-    /// Further missed thresholds, and what limits the meaning of the numbers.
+    /// The sentences that the report prints below its pass or fail verdict: further missed thresholds, a summary, and
+    /// caveats about the measurement.
     notes: Vec<String>,
     setup: Setup,
     loads: Vec<LoadResult>,
@@ -33,11 +34,11 @@ pub(super) struct Setup {
     started_at: String,
     ended_at: String,
     rounds: u32,
-    /// The machines of the servers and of the drivers.
+    /// Descriptions of the machines that the tested servers ran on. `drivers` describes those that generated the load.
     servers: Vec<String>,
     drivers: Vec<String>,
     command: String,
-    /// The text of its file.
+    /// The text of the scenario file.
     scenario: String,
 }
 
@@ -76,7 +77,9 @@ impl Report {
         incomplete: Option<String>,
         other_notes: Vec<String>,
     ) -> Self {
-        loads.iter_mut().flat_map(|load| &mut load.servers).for_each(|measurement| measurement.finish());
+        for measurement in loads.iter_mut().flat_map(|load| &mut load.servers) {
+            measurement.finish();
+        }
         let mut notes: Vec<_> = incomplete.into_iter().chain(verdict::missed_thresholds(&loads)).collect();
         let passed = notes.is_empty();
         let verdict = if passed { verdict::headline(&loads) } else { format!("Failed. {}", notes.remove(0)) };
@@ -98,7 +101,7 @@ impl Report {
         self.loads.iter().filter_map(|load| Some((load, chart::Chart::new(load)?))).collect()
     }
 
-    /// For a terminal.
+    /// The report as plain text, for a terminal.
     pub(super) fn text(&self) -> impl fmt::Display {
         fmt::from_fn(|f| {
             tables::all(&self.loads).iter().try_for_each(|table| write!(f, "\n{table}"))?;

@@ -1,4 +1,4 @@
-//! Sums samples up, for each load and server.
+//! Aggregates the measurements of all load-generating machines, for each load and each tested server.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,8 @@ use serde::Serialize;
 
 use crate::command::servers::Server;
 
-/// From these parts of the processors on, pulls wait for the driver or for its machine.
+/// At this processor utilisation (0 to 1), the load generator may be the bottleneck instead of the server. The next
+/// constant is the corresponding threshold for its whole machine.
 const DRIVER_BUSY: f64 = 0.8;
 const MACHINE_BUSY: f64 = 0.95;
 
@@ -20,11 +21,11 @@ pub struct LoadResult {
     pub servers: Vec<Measurement>,
 }
 
-/// One load against one server, in all rounds.
+/// The results of one load (a group of simulated clients) against one server, summed over all repetitions.
 #[derive(Debug, Default, Serialize)]
 pub struct Measurement {
     pub(super) server: String,
-    /// Whether these are the pulls without a cache that the driver has added.
+    /// Whether this is the baseline: the same pulls sent directly to the synthetic upstream, without a cache.
     pub(super) is_baseline: bool,
     pub(super) completed: u64,
     pub(super) failed: u64,
@@ -34,15 +35,16 @@ pub struct Measurement {
     pub(super) seconds: f64,
     /// Completed pulls per second.
     pub(super) rate: f64,
-    /// The mean number of pulls that were due and not yet complete, by Little's law. Failed pulls do not count.
+    /// The mean number of pulls in progress or waiting to start, computed by Little's law. Failed pulls do not count.
     pub(super) concurrency: f64,
     pub(super) latency_ms: Option<Quantiles>,
     pub(super) hit_percent: Option<f64>,
     pub(super) rate_by_round: Vec<f64>,
     pub(super) median_ms_by_round: Vec<f64>,
-    /// Of this load and those beside it, which have none.
+    /// The processor time, memory and upstream traffic that the test used. Loads that run at the same time are measured
+    /// together, and only the first of them has a value.
     pub cost: Option<Cost>,
-    /// One point for each second. The rounds follow each other.
+    /// One point for each second of the test. If the test is repeated in several rounds, their points are concatenated.
     pub(super) timeline: Vec<Point>,
     #[serde(skip)]
     rounds: Vec<Tally>,
@@ -63,10 +65,11 @@ pub struct Cost {
     pub upstream_bytes: Option<u64>,
     pub upstream_requests: Option<u64>,
     pub server_processor_seconds: Option<f64>,
-    /// The largest sum of all monitored processes.
+    /// The peak resident memory of all monitored processes together.
     pub server_memory_bytes: Option<u64>,
     pub(super) driver_processor_seconds: f64,
-    /// Seconds in which a driver used nearly all of its processors, and those in which it and other processes did.
+    /// The number of seconds in which a driver used nearly all of its processors. The next field counts the seconds in
+    /// which all processes of its machine together did.
     pub(super) driver_busy_seconds: u64,
     pub(super) machine_busy_seconds: u64,
 }
@@ -85,12 +88,13 @@ impl LoadResult {
         !self.servers[0].rounds.is_empty()
     }
 
-    /// What is counted, in the plural.
+    /// The plural noun for what this load counts: "pulls" or "requests".
     pub(super) fn unit(&self) -> &'static str {
         if self.load.client.pulls_images() { "pulls" } else { "requests" }
     }
 
-    /// How many times as fast the first server is as another: by rate if the runners pull as fast as they can, and otherwise by median time.
+    /// How many times as fast the first server is as `other`. Rates are compared if the simulated clients pull as fast
+    /// as they can, and median pull times otherwise.
     pub(super) fn factor(&self, other: &Measurement) -> Option<f64> {
         let first = &self.servers[0];
         let by_time = other.latency_ms?.p50 / first.latency_ms?.p50;
@@ -111,10 +115,13 @@ impl Measurement {
         self.rounds.push(Tally::default());
     }
 
-    /// Takes the tallies of all drivers.
+    /// Adds one second to the timeline and to the current round. `tallies` has the counts of each driver for that
+    /// second.
     pub fn add_second<'a>(&mut self, tallies: impl Iterator<Item = &'a Tally>) {
         let mut second = Tally::default();
-        tallies.for_each(|tally| second.add(tally));
+        for tally in tallies {
+            second.add(tally);
+        }
         let Quantiles { p50, max, .. } = second.latencies.quantiles();
         self.timeline.push(Point {
             completed: second.latencies.count(),
@@ -122,7 +129,9 @@ impl Measurement {
             p50_ms: p50,
             max_ms: max,
         });
-        self.rounds.last_mut().into_iter().for_each(|round| round.add(&second));
+        if let Some(round) = self.rounds.last_mut() {
+            round.add(&second);
+        }
     }
 
     pub(super) fn finish(&mut self) {
@@ -135,17 +144,20 @@ impl Measurement {
             self.rate_by_round.push(rate(round, round.seconds));
             self.median_ms_by_round.push(round.latencies.quantiles().p50);
         }
-        (self.completed, self.failed, self.rate) =
-            (total.latencies.count(), total.failed(), rate(&total, self.seconds));
+        self.completed = total.latencies.count();
+        self.failed = total.failed();
+        self.rate = rate(&total, self.seconds);
         self.concurrency = if self.seconds > 0.0 { total.latencies.seconds() / self.seconds } else { 0.0 };
         self.latency_ms = (self.completed > 0).then(|| total.latencies.quantiles());
         self.hit_percent = (total.cache_answers > 0).then(|| 100.0 * total.hits as f64 / total.cache_answers as f64);
-        (self.failures, self.retries, self.bytes) = (total.failures, total.retries, total.bytes);
+        self.failures = total.failures;
+        self.retries = total.retries;
+        self.bytes = total.bytes;
     }
 }
 
 impl Cost {
-    /// Takes the samples of all drivers.
+    /// Adds the processor use of one second. `samples` has one sample from each driver.
     pub fn add_second(&mut self, samples: &[Sample]) {
         self.driver_processor_seconds += samples.iter().map(|sample| sample.processor_seconds).sum::<f64>();
         self.driver_busy_seconds += u64::from(samples.iter().any(|sample| sample.driver_busy >= DRIVER_BUSY));

@@ -5,7 +5,8 @@ use std::fmt;
 use super::format::{bytes, millis, number};
 use super::results::{Cost, LoadResult, Measurement};
 
-/// The head of a column, its CSS classes, and its cell. `p2` and `p3` hide it on narrow screens.
+/// A column: its heading, its CSS classes, and the function that formats a cell. The classes `p2` and `p3` hide the
+/// column on narrow screens.
 type Column<T> = (&'static str, &'static str, fn(&T) -> Option<String>);
 
 const NUMBERS: [Column<Measurement>; 11] = [
@@ -48,19 +49,19 @@ fn spread(row: &Measurement) -> Option<String> {
 
 pub(super) struct Table {
     pub(super) title: &'static str,
-    /// With their CSS classes.
+    /// The column headings, each with its CSS classes.
     pub(super) heads: Vec<(&'static str, &'static str)>,
     pub(super) rows: Vec<Row>,
 }
 
 pub(super) struct Row {
     pub(super) load: String,
-    /// Empty if there is only one.
+    /// The name of the server. Empty if the test has only one server.
     pub(super) server: String,
     pub(super) cells: Vec<String>,
 }
 
-/// Leaves out the columns and tables that have no values.
+/// Builds the tables of the report. Columns and tables without any value are left out.
 pub(super) fn all(loads: &[LoadResult]) -> Vec<Table> {
     let (mut numbers, mut costs, mut failures) = (Vec::new(), Vec::new(), Vec::new());
     for (index, result) in loads.iter().enumerate() {

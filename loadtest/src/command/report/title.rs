@@ -22,7 +22,8 @@ fn settings(result: &LoadResult) -> String {
         .map(|span| (!span.0.is_zero()).then(|| millis(span.0.as_secs_f64() * 1000.0)));
     let parts = [
         rate.map(|rate| format!("{} {unit} a second", number(rate))),
-        // In an open loop the number of runners is only a limit.
+        // With a fixed rate of pulls, the number of simulated clients (`runners`) is only an upper limit on
+        // concurrency.
         Some(format!("{}{}", if rate.is_some() { "at most " } else { "" }, counted(runners, "runners"))),
         pulls.map(|pulls| counted(pulls, unit)),
         time.map(|time| format!("for {time}")),
@@ -32,7 +33,7 @@ fn settings(result: &LoadResult) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
-/// All that the page says about the settings of a load.
+/// Describes the settings of a load in one line, for the HTML report.
 pub(super) fn description(result: &LoadResult) -> String {
     let Load { name, client, warm, verify, .. } = &result.load;
     let client = format!("{client:?}").to_lowercase();

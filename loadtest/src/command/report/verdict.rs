@@ -1,12 +1,13 @@
-//! Judges the first server, and compares it with the others.
+//! Checks the results of the first server against the thresholds, and compares them with those of the other servers.
 
 use roadstead_loadtest::puller::Quantiles;
-use roadstead_loadtest::registry::Bandwidth;
+use roadstead_synthetic::registry::Bandwidth;
 
 use super::format::{bytes, counted, millis, number};
 use super::results::{Cost, LoadResult, Measurement};
 
-/// A limit in fewer of the seconds does not change the result much.
+/// The report warns of an overloaded load generator only if the overload lasted for more than this fraction of the
+/// test. A shorter overload hardly changes the result.
 const BUSY_PART: f64 = 0.1;
 
 pub(super) fn missed_thresholds(loads: &[LoadResult]) -> Vec<String> {
@@ -36,7 +37,7 @@ pub(super) fn missed_thresholds(loads: &[LoadResult]) -> Vec<String> {
     missed
 }
 
-/// How many pulls failed, and what a test that has passed was required to show.
+/// Says how many pulls failed and, if the test passed, which latency limit it met.
 pub(super) fn summary(loads: &[LoadResult], passed: bool) -> String {
     let failed: u64 = loads.iter().map(|load| load.servers[0].failed).sum();
     let all = failed + loads.iter().map(|load| load.servers[0].completed).sum::<u64>();
@@ -55,7 +56,8 @@ pub(super) fn summary(loads: &[LoadResult], passed: bool) -> String {
     format!("{failed} of the {}{of} failed.{limit}", counted(all, unit))
 }
 
-/// The second of the servers that the command line names.
+/// The measurement of the second server on the command line. `None` if there is none; the baseline without a cache does
+/// not count.
 fn rival(result: &LoadResult) -> Option<&Measurement> {
     result.servers.get(1).filter(|second| !second.is_baseline)
 }
@@ -67,7 +69,8 @@ fn tail(latency: Quantiles) -> String {
     }
 }
 
-/// The load that a server was under. It can be far below the number of runners, which pause between their pulls.
+/// Describes the load that a server was actually under. The concurrency can be far below the number of runners
+/// (simulated clients), because they pause between pulls.
 fn reached(loads: &[LoadResult], server: usize) -> String {
     let measured = || loads.iter().map(|load| &load.servers[server]);
     let unit =
@@ -87,7 +90,8 @@ fn reached(loads: &[LoadResult], server: usize) -> String {
     )
 }
 
-/// The result of the baseline, and the assumption that it rests on.
+/// Describes the baseline (the same pulls directly from the upstream), and the upstream bandwidth that it assumes.
+/// Empty if no baseline was measured.
 pub(super) fn without_a_cache(loads: &[LoadResult], link: Bandwidth) -> Vec<String> {
     if !loads[0].servers.get(1).is_some_and(|second| second.is_baseline && second.cost.is_some()) {
         return Vec::new();
@@ -97,7 +101,8 @@ pub(super) fn without_a_cache(loads: &[LoadResult], link: Bandwidth) -> Vec<Stri
         failed => format!(" Another {} failed.", number(failed as f64)),
     };
     let costs = |server: usize| loads.iter().flat_map(move |load| &load.servers[server].cost);
-    // A load that is limited by time completes other numbers of pulls with and without the cache.
+    // The number of pulls is stated beside the bytes, because a load of fixed duration completes a different number of
+    // pulls with the cache than without.
     let [with, without] = [0, 1].map(|server| {
         let sent = bytes(costs(server).filter_map(|cost| cost.upstream_bytes).sum::<u64>() as f64);
         let completed = loads.iter().map(|load| load.servers[server].completed).sum::<u64>();
@@ -188,7 +193,9 @@ mod tests {
             measurement.server = name.to_owned();
             for pulls in *rounds {
                 let mut tally = Tally { seconds: 1.0, ..Tally::default() };
-                (0..*pulls).for_each(|_| tally.latencies.record(Duration::from_millis(10)));
+                for _ in 0..*pulls {
+                    tally.latencies.record(Duration::from_millis(10));
+                }
                 measurement.begin_round();
                 measurement.add_second([&tally].into_iter());
             }

@@ -1,4 +1,5 @@
-//! Cache entries: locations, content access, tags, routes, descriptors, usage.
+//! Records completed downloads and the use of cache entries (tags, manifests and blobs) in the metadata, and removes
+//! such entries.
 
 use roadstead_proto::cache::entry::{
     Absence, BlobLocation, ContentAccess, ContentKind, EntryRef, Route, TagEntry, TagKey, Touch, Usage,
@@ -15,20 +16,20 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::row::{Children, Indexed, LastUse, Purge};
 use roadstead_proto::time::Timestamp;
 
+use super::content_of_images::{self, RepositoryImages};
 use super::entry_index::{self, IndexPosition};
-use super::images::{self, RepositoryImages};
 use super::last_used;
 use crate::configuration::links;
 use crate::leases::{end_lease, was_raised_since};
 use crate::rows::{load, load_all, store};
 use crate::stored::{objects, references};
-use crate::table::{self, Table, id_key};
+use crate::table::{self, Table};
 use crate::{ApplyError, Context, read};
 
 pub(crate) fn complete(context: &mut Context<'_>, completion: &Completion) -> Result<Outcome, ApplyError> {
     end_lease(context, &completion.key, completion.token)?;
     let id = completion.entry.upstream;
-    let Some(upstream) = load::<Upstream>(context.rows, Table::Upstreams, &id_key(id.0))? else {
+    let Some(upstream) = read::upstream(context.rows, id)? else {
         return discard(context, completion);
     };
     if is_outdated(context, &upstream, &completion.entry, completion.began)? {
@@ -38,19 +39,23 @@ pub(crate) fn complete(context: &mut Context<'_>, completion: &Completion) -> Re
         None => None,
         Some(fetched) => {
             let by_digest = digest_entry(&completion.entry, fetched.object.digest);
-            // Recorded now, the content would count as delivered with the new password, and be shared with other users of that.
+            // Content that was downloaded with the upstream's previous password is discarded. If it were recorded now,
+            // it would count as delivered with the new password, and be shared with other upstreams that use that
+            // password.
             let has_earlier_password = match &completion.key {
                 LeaseKey::Blob { source, .. } => {
                     upstream.settings.rotation().is_some() && source.credential != upstream.source().credential
                 }
-                // A fencing token is the revision of its grant.
+                // The token of a download lease is the raft log index at which the lease was granted. So it tells when
+                // the download began.
                 LeaseKey::Manifest(_) => upstream.settings.was_rotated_after(Revision(completion.token.0)),
             };
             if has_earlier_password || is_outdated(context, &upstream, &by_digest, completion.began)? {
                 return discard(context, completion);
             }
             if fetched.copied {
-                // Content access may have been removed since the copy began. Then no entry refers to the copied object.
+                // The blob or manifest was copied from the store of another region, not downloaded. Its cache entry may
+                // have been removed since the copy began. Then nothing refers to the copy, and it is discarded.
                 if read::content_access(context.rows, &upstream, &by_digest.repository, &fetched.object.digest)?
                     .is_none()
                 {
@@ -68,7 +73,8 @@ pub(crate) fn complete(context: &mut Context<'_>, completion: &Completion) -> Re
     Ok(Outcome::Completed(CompletionResult::Live(location)))
 }
 
-/// The result came too late: nothing is recorded, and the object is retired.
+/// Discards a download that was invalidated while it ran. No cache entry is recorded, and the downloaded object is
+/// marked for deletion from the store.
 fn discard(context: &mut Context<'_>, completion: &Completion) -> Result<Outcome, ApplyError> {
     if let Some(fetched) = &completion.fetched {
         objects::retire_unless_live(context, &fetched.region, fetched.object, fetched.size)?;
@@ -76,7 +82,8 @@ fn discard(context: &mut Context<'_>, completion: &Completion) -> Result<Outcome
     Ok(Outcome::Completed(CompletionResult::Outdated))
 }
 
-/// Whether the upstream changed, or the entry was purged, after the work began.
+/// Whether this cache entry, or the whole cache of its upstream, was invalidated after the download began. `began` is
+/// the raft log index at the start of the download.
 fn is_outdated(
     context: &Context<'_>,
     upstream: &Upstream,
@@ -101,7 +108,8 @@ fn record_fetched(
     let now = context.counters.now;
     let digest = fetched.object.digest;
     references::add(context, upstream.id, &entry.repository, &digest)?;
-    // A client may have read it through another gateway, which reported that earlier.
+    // A prefetched blob is marked as not yet read by any client, so that it can be evicted early. If it already has a
+    // usage row, a client has read it through another gateway before this download completed.
     let is_unread = fetched.is_prefetched && context.rows.get(Table::Usage, &table::entry_key(entry))?.is_none();
     let location = objects::record(context, fetched, is_unread)?;
     let key = table::content_key(upstream.id, &entry.repository, &digest);
@@ -128,7 +136,7 @@ fn record_fetched(
         store(context.rows, Table::Children, &key, &children)?;
         last_used::record_fetched(context, &fetched.region, group, entry, digest)?;
     }
-    last_used::add_group(context, entry, group, true)?;
+    last_used::add_group(context, entry, group)?;
     Ok(location)
 }
 
@@ -154,7 +162,9 @@ fn record_tag(
                 )?;
             }
             if let Some(mut tag_entry) = current {
-                // With time zero, the copy is past any period in which it could be served.
+                // The upstream no longer has the tag, but the cached copy may be served for a grace period after
+                // `gone_since`. If the upstream forbids access, `gone_since` is set to zero, which ends that period at
+                // once.
                 let since =
                     if *forbidden { Timestamp(0) } else { tag_entry.gone_since.map_or(now, |since| since.min(now)) };
                 tag_entry.checked_at = now;
@@ -168,7 +178,8 @@ fn record_tag(
         }
         TagVerdict::Names { digest, upstream_etag, registry, not_here, routing, age, group } => {
             let checked_at = now.before(*age);
-            // A result that is recorded late must not replace a newer one. A time in the future is wrong, and not newer.
+            // This check of the tag happened `age` ago and is recorded late. It is ignored if the stored check is
+            // newer. A stored time in the future comes from a wrong clock, and does not count as newer.
             if !age.is_zero()
                 && current.as_ref().is_some_and(|current| (checked_at..=now).contains(&current.checked_at))
             {
@@ -182,7 +193,7 @@ fn record_tag(
             if moved || current.is_some_and(|tag| tag.gone_since.is_some()) {
                 context.changed(Changed::Tag(entry.clone(), Box::new(tag_entry.clone())));
             }
-            last_used::add_group(context, entry, *group, true)?;
+            last_used::add_group(context, entry, *group)?;
             let row = Indexed {
                 kind: ContentKind::Manifest,
                 descriptors: 0,
@@ -214,7 +225,9 @@ fn record_tag(
 }
 
 pub(crate) fn record_route(context: &mut Context<'_>, key: &TagKey, route: &Route) -> Result<Outcome, ApplyError> {
-    // The route to an official image may arrive while its manifest is still being stored.
+    // A route records which upstream serves a tag. It is stored only if the tag is cached for that upstream, or is
+    // being downloaded from there as an official image (`library/…`). In that case the route may arrive before the
+    // manifest is stored.
     let official = key.repository.official().map(|repository| {
         LeaseKey::Manifest(EntryRef {
             upstream: route.upstream,
@@ -229,7 +242,8 @@ pub(crate) fn record_route(context: &mut Context<'_>, key: &TagKey, route: &Rout
     Ok(Outcome::Done)
 }
 
-/// Whether the upstream of a route has the tag. The route of a name of one word may lead to the official image.
+/// Whether the upstream that `route` points to has the tag cached. For a name of one word, such as `alpine`, the
+/// official image `library/alpine` counts too.
 pub(crate) fn leads_to_tag(
     context: &Context<'_>,
     route: &Route,
@@ -244,7 +258,8 @@ pub(crate) fn leads_to_tag(
     Ok(false)
 }
 
-/// Records a further negative answer of an upstream for a tag.
+/// Records that `upstream` was asked for a tag again and still does not have it. This updates the tag's `Route`, the
+/// stored result of asking a virtual registry's upstreams in order.
 fn record_absence(context: &mut Context<'_>, upstream: &Upstream, tag_key: TagKey) -> Result<(), ApplyError> {
     let key = table::route_key(&tag_key);
     let Some(mut route) = load::<Route>(context.rows, Table::Routes, &key)? else { return Ok(()) };
@@ -261,7 +276,7 @@ pub(crate) fn record_access_by_head(
     confirmed: &AccessByHead,
 ) -> Result<Outcome, ApplyError> {
     let EntryRef { upstream: id, repository, reference } = &confirmed.entry;
-    let upstream: Upstream = load(context.rows, Table::Upstreams, &id_key(id.0))?.ok_or(Refusal::NoUpstream(*id))?;
+    let upstream = context.upstream(*id)?;
     if upstream.epoch != confirmed.upstream_epoch || is_outdated(context, &upstream, &confirmed.entry, confirmed.began)?
     {
         return Err(Refusal::EpochChanged.into());
@@ -275,7 +290,6 @@ pub(crate) fn record_access_by_head(
         size: location.size,
         media_type: confirmed.media_type.clone(),
         kind: confirmed.kind,
-        sha1: None,
         created_at: context.counters.now,
         create_revision: context.revision,
         upstream_epoch: upstream.epoch,
@@ -284,7 +298,7 @@ pub(crate) fn record_access_by_head(
     let before: Option<ContentAccess> = load(context.rows, Table::ContentAccess, &key)?;
     store(context.rows, Table::ContentAccess, &key, &access)?;
     references::add(context, *id, repository, digest)?;
-    last_used::add_group(context, &confirmed.entry, confirmed.group, true)?;
+    last_used::add_group(context, &confirmed.entry, confirmed.group)?;
     entry_index::entry_recorded(
         context,
         &confirmed.entry,
@@ -299,25 +313,17 @@ pub(crate) fn record_access_by_head(
     Ok(Outcome::Done)
 }
 
-/// What the removal of an entry did.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Removed {
-    /// The size of its content; zero for a tag.
-    pub(crate) bytes: u64,
-    /// The number of entries that were examined. A command removes entries until these are too many.
-    pub(crate) examined: usize,
-}
-
-/// Removes an entry and the rows that only belong to it.
-pub(crate) fn remove(context: &mut Context<'_>, entry: &EntryRef, links: &[Link]) -> Result<Removed, ApplyError> {
+/// Removes a cache entry and the rows that belong only to it. Returns the number of entries that were examined, which
+/// callers add up to limit the work of one raft command.
+pub(crate) fn remove(context: &mut Context<'_>, entry: &EntryRef, links: &[Link]) -> Result<usize, ApplyError> {
     let mut examined = 1;
-    let (position, bytes) = match &entry.reference {
+    let position = match &entry.reference {
         Reference::Tag(tag) => {
             let key = table::tag_key(entry.upstream, &entry.repository, tag);
             let before: Option<TagEntry> = load(context.rows, Table::Tags, &key)?;
             context.rows.delete(Table::Tags, &key)?;
             remove_routes(context, entry, tag, links)?;
-            (before.as_ref().map(IndexPosition::from), 0)
+            before.as_ref().map(IndexPosition::from)
         }
         Reference::Digest(digest) => {
             let key = table::content_key(entry.upstream, &entry.repository, digest);
@@ -326,7 +332,7 @@ pub(crate) fn remove(context: &mut Context<'_>, entry: &EntryRef, links: &[Link]
             context.rows.delete(Table::Descriptors, &key)?;
             examined += remove_children(context, entry, &key)?;
             references::remove(context, entry.upstream, &entry.repository, digest)?;
-            (before.as_ref().map(IndexPosition::from), before.map_or(0, |access| access.size))
+            before.as_ref().map(IndexPosition::from)
         }
     };
     if let Some(position) = position {
@@ -335,10 +341,11 @@ pub(crate) fn remove(context: &mut Context<'_>, entry: &EntryRef, links: &[Link]
     let key = table::entry_key(entry);
     context.rows.delete(Table::Usage, &key)?;
     context.rows.delete(Table::EntryUses, &key)?;
-    Ok(Removed { bytes, examined })
+    Ok(examined)
 }
 
-/// Removes the list of what a manifest names, with the rows of content that was never cached. Returns the length of the list.
+/// Removes the list of the digests that a manifest references. For those that were never cached, also removes the
+/// descriptor and the record of use. Returns the length of the list.
 fn remove_children(context: &mut Context<'_>, manifest: &EntryRef, key: &[u8]) -> Result<usize, ApplyError> {
     let Some(Children(children)) = load(context.rows, Table::Children, key)? else { return Ok(0) };
     for child in &children {
@@ -352,7 +359,7 @@ fn remove_children(context: &mut Context<'_>, manifest: &EntryRef, key: &[u8]) -
     Ok(children.len())
 }
 
-/// Whether an entry is a tag, or a manifest whose content is known.
+/// Whether an entry is a tag, or a manifest whose list of referenced digests is stored.
 pub(crate) fn is_image(context: &Context<'_>, entry: &EntryRef) -> Result<bool, ApplyError> {
     match &entry.reference {
         Reference::Tag(_) => Ok(true),
@@ -360,14 +367,16 @@ pub(crate) fn is_image(context: &Context<'_>, entry: &EntryRef) -> Result<bool, 
     }
 }
 
-/// Removes an entry. A tag or manifest goes with all content that no other image of its repository has.
+/// Removes a cache entry. For a tag or manifest, also removes the content that no other image of the repository
+/// references.
 pub(crate) fn purge(context: &mut Context<'_>, entry: &EntryRef) -> Result<Outcome, ApplyError> {
     let links = links::all(context)?;
     if let Some(digest) = steered_digest(context, entry, &links)? {
         return purge(context, &digest_entry(entry, digest));
     }
     if is_image(context, entry)? {
-        let images = RepositoryImages::load(context, entry.upstream, &entry.repository, images::CONTENT_MAX)?;
+        let images =
+            RepositoryImages::load(context, entry.upstream, &entry.repository, content_of_images::CONTENT_MAX)?;
         let content = if images.is_cut { Vec::new() } else { images.content_only_of(&entry.reference) };
         for digest in content {
             remove(context, &digest_entry(entry, digest), &links)?;
@@ -385,19 +394,21 @@ pub(crate) fn purge(context: &mut Context<'_>, entry: &EntryRef) -> Result<Outco
     Ok(Outcome::Done)
 }
 
-/// The current digest of a tag whose history a pin or a cooldown needs now. Such a tag stays: without its history, a held image would
-/// count as the first one, and be served.
+/// Returns the current digest of a tag if a rule needs the tag's history of digests: a pin, or a cooldown (a minimum
+/// age for new images). Deleting the tag from the cache then removes only that manifest, and keeps the history. Without
+/// the history, an image that is still too new would look like the tag's first image, and be served at once.
 fn steered_digest(context: &Context<'_>, entry: &EntryRef, links: &[Link]) -> Result<Option<Digest>, ApplyError> {
     let EntryRef { upstream, repository, reference: Reference::Tag(tag) } = entry else { return Ok(None) };
     let row: Option<TagEntry> = load(context.rows, Table::Tags, &table::tag_key(*upstream, repository, tag))?;
     let Some(row) = row.filter(|row| row.history.len() > 1) else { return Ok(None) };
     let registries = load_all(context.rows, Table::Registries, &[])?;
-    let rules = images::keeping_rules(&registries, links, *upstream, repository, context.counters.now);
+    let rules = content_of_images::keeping_rules(&registries, links, *upstream, repository, context.counters.now);
     let mut kept = rules.iter().flat_map(|rules| rules.kept_digests(&[(tag.clone(), row.history.clone())]));
     Ok(kept.any(|digest| row.history.iter().any(|seen| seen.digest == digest)).then_some(row.digest))
 }
 
-/// Removes the routes of registries to a tag of this upstream. Upstreams with a lower priority may then deliver the tag.
+/// Forgets that this tag is served by the entry's upstream, in all virtual registries that use the upstream. Upstreams
+/// with a lower priority may then deliver the tag.
 fn remove_routes(context: &mut Context<'_>, entry: &EntryRef, tag: &Tag, links: &[Link]) -> Result<(), ApplyError> {
     for link in links.iter().filter(|link| link.upstream == entry.upstream) {
         let tag_key = TagKey { registry: link.registry, repository: entry.repository.clone(), tag: tag.clone() };
@@ -410,7 +421,8 @@ fn remove_routes(context: &mut Context<'_>, entry: &EntryRef, tag: &Tag, links: 
     Ok(())
 }
 
-/// Whether the use of an entry is recorded. Clients also get content that is not stored, and no quota would count the rows of that.
+/// Whether an entry is cached or is being downloaded. Uses are recorded only for such entries: clients also get content
+/// that is never stored, and no quota would limit the usage rows for that.
 fn is_cached_or_fetched(context: &Context<'_>, region: &RegionId, entry: &EntryRef) -> Result<bool, ApplyError> {
     let EntryRef { upstream, repository, reference } = entry;
     let row = match reference {
@@ -422,7 +434,7 @@ fn is_cached_or_fetched(context: &Context<'_>, region: &RegionId, entry: &EntryR
     if row.is_some() || read::lease(context.rows, &LeaseKey::Manifest(entry.clone()))?.is_some() {
         return Ok(true);
     }
-    let upstream: Option<Upstream> = load(context.rows, Table::Upstreams, &id_key(upstream.0))?;
+    let upstream = read::upstream(context.rows, *upstream)?;
     let (Some(upstream), Some(digest)) = (upstream, reference.digest()) else { return Ok(false) };
     let key = LeaseKey::Blob { region: region.clone(), source: upstream.settings.content_source(), digest: *digest };
     Ok(read::lease(context.rows, &key)?.is_some())
@@ -439,12 +451,12 @@ pub(crate) fn record_usage(
             continue;
         }
         last_used::record_request(context, region, touch, &mut rows_left)?;
-        last_used::add_group(context, &touch.entry, touch.group, false)?;
+        last_used::add_group_if_used(context, &touch.entry, touch.group)?;
         if let Reference::Digest(digest) = &touch.entry.reference {
             let at = touch.downloaded_at.min(context.counters.now);
             objects::record_download(context, region, digest, at, touch.downloads > 0)?;
         }
-        // The client only checked the entry.
+        // The client only checked the entry, for example by a HEAD request, so there is no download to count.
         if touch.downloads == 0 {
             continue;
         }

@@ -1,8 +1,9 @@
 //! The index of cache entries: the entries of each upstream, newest first, and their number.
 //!
-//! Content access and tags of an upstream's current epoch have one row each in the index, written by the command that records
-//! them, and are counted once. When the epoch rises, the index of the new epoch is empty and the old count is invalidated. A purge
-//! therefore empties the list without removing rows. Rows of earlier epochs are removed when their entry is recorded again.
+//! Each cached digest and tag has one row in the index, and is counted once. The key of the row contains the upstream's
+//! epoch, a generation number that increases whenever the upstream's whole cache is invalidated. The index of the new
+//! epoch is empty, and the old count no longer applies. So clearing a cache empties its list without removing rows.
+//! Rows of earlier epochs are removed when their entry is recorded again.
 //!
 //! An entry counts in the quota of the group that pulled it first: the owner of the upstream, or a group that the upstream is shared with.
 
@@ -19,7 +20,7 @@ use crate::rows::{load, store};
 use crate::table::{self, Table, id_key};
 use crate::{ApplyError, Context};
 
-/// The fields of an entry that determine its position in the index.
+/// The fields that determine where a cache entry is in the sorted list of its upstream's entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct IndexPosition {
     epoch: Epoch,
@@ -44,12 +45,13 @@ impl IndexPosition {
     }
 }
 
-/// The group, unless it owns the upstream.
+/// Returns `group`, or `None` if it is the group that owns the upstream.
 pub(super) fn other_group(upstream: &Upstream, group: GroupId) -> Option<GroupId> {
     (group != upstream.group).then_some(group)
 }
 
-/// Updates the index after an entry was recorded. `before` describes its previous row, of any epoch.
+/// Updates the index of cache entries after an entry was recorded. `before` is the entry's previous position in the
+/// index, even if the upstream's cache has been cleared since.
 pub(super) fn entry_recorded(
     context: &mut Context<'_>,
     entry: &EntryRef,
@@ -61,14 +63,16 @@ pub(super) fn entry_recorded(
     if let Some(before) = before {
         remove(context, entry, before)?;
         if before.epoch != now.epoch {
-            // This is a new entry with the name of a purged one: its downloads are counted from its creation.
+            // The upstream's cache was cleared since this entry was last recorded. It counts as a new entry, so its
+            // download count starts at zero.
             context.rows.delete(Table::Usage, &table::entry_key(entry))?;
         }
     }
     add(context, entry, row, now)
 }
 
-/// Removes the index row of an entry of an earlier epoch.
+/// Removes the index row of a cache entry that became invalid when its upstream was changed, deleted or had its cache
+/// cleared.
 pub(super) fn remove_invalidated(
     context: &mut Context<'_>,
     entry: &EntryRef,
@@ -78,7 +82,7 @@ pub(super) fn remove_invalidated(
     remove(context, entry, IndexPosition { epoch, created_at })
 }
 
-/// Replaces the index row of an entry, which then counts for another group.
+/// Replaces the index row of an entry, so that the entry counts in the quota of another group.
 pub(super) fn replace(
     context: &mut Context<'_>,
     entry: &EntryRef,
@@ -100,7 +104,8 @@ fn add(
     let key = position.key(entry);
     let existing: Option<Indexed> = load(context.rows, Table::Indexed, &key)?;
     if let Some(existing) = existing {
-        // A record without descriptors removes none.
+        // `descriptors` counts the layers or manifests that this entry references. Their rows stay stored even if the
+        // entry is recorded again without them, so the count never decreases.
         row.descriptors = row.descriptors.max(existing.descriptors);
         row.other_group = existing.other_group;
     }
@@ -122,7 +127,8 @@ pub(super) fn remove(context: &mut Context<'_>, entry: &EntryRef, position: Inde
     let key = position.key(entry);
     let Some(row) = load::<Indexed>(context.rows, Table::Indexed, &key)? else { return Ok(()) };
     context.rows.delete(Table::Indexed, &key)?;
-    // An entry of an earlier epoch is not counted.
+    // The stored count covers only the entries since the upstream's cache was last cleared, so an older entry is not
+    // subtracted.
     let Some(mut count) = count(context, entry.upstream, position.epoch)? else { return Ok(()) };
     change_count(&mut count, row, u64::saturating_sub);
     Ok(store(context.rows, Table::EntryCounts, &id_key(entry.upstream.0), &count)?)
@@ -142,6 +148,8 @@ fn change_count(count: &mut EntryCount, row: Indexed, change: fn(u64, u64) -> u6
     count.descriptors = change(count.descriptors, row.descriptors.into());
     if let Some(other_group) = row.other_group {
         let weight = change(count.other_groups.remove(&other_group).unwrap_or(0), row.weight());
-        count.other_groups.extend((weight > 0).then_some((other_group, weight)));
+        if weight > 0 {
+            count.other_groups.insert(other_group, weight);
+        }
     }
 }

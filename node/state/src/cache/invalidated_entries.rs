@@ -1,21 +1,21 @@
-//! Removes entries that were invalidated when their upstream was purged, changed or deleted.
+//! Removes the cache entries that became invalid when their upstream was changed, deleted or had its cache cleared.
 //!
 //! Invalidated entries are invisible at once. Their rows, and with them the references to stored objects, are removed in steps.
 
 use roadstead_proto::cache::entry::{ContentAccess, EntryRef};
 use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::epoch::Epoch;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::Outcome;
 
 use super::{entries, entry_index};
-use crate::rows::{RowsError, load};
-use crate::table::{self, Table, id_key};
-use crate::{ApplyError, Context};
+use crate::rows::{InvalidKey, load};
+use crate::table::{self, Table};
+use crate::{ApplyError, Context, read};
 
-/// Removes the next invalidated entries. Finds them without a scan, because the index is ordered by upstream and epoch.
+/// Removes the next batch of invalidated cache entries. No full scan is needed, because the index is ordered by
+/// upstream and by cache generation (epoch).
 pub(crate) fn drop_next(context: &mut Context<'_>) -> Result<Outcome, ApplyError> {
     let mut after: Option<Vec<u8>> = None;
     loop {
@@ -23,8 +23,8 @@ pub(crate) fn drop_next(context: &mut Context<'_>) -> Result<Outcome, ApplyError
         let Some((key, _)) = next.first() else {
             return Ok(Outcome::InvalidatedDropped { entries: 0, is_complete: true });
         };
-        let group = table::indexed_group(key).ok_or_else(|| RowsError::invalid_key(Table::Indexed))?;
-        let upstream: Option<Upstream> = load(context.rows, Table::Upstreams, &id_key(group.0.0))?;
+        let group = table::indexed_group(key).ok_or(InvalidKey(Table::Indexed))?;
+        let upstream = read::upstream(context.rows, group.0)?;
         if upstream.as_ref().is_none_or(|upstream| upstream.epoch != group.1) {
             return drop_group(context, group, upstream.is_some());
         }
@@ -38,30 +38,32 @@ fn drop_group(
     exists: bool,
 ) -> Result<Outcome, ApplyError> {
     let rows =
-        context.rows.scan(Table::Indexed, &table::indexed_prefix(upstream, epoch), None, limits::CLEANUP_STEP)?;
+        context.rows.scan(Table::Indexed, &table::indexed_prefix(upstream, epoch), None, limits::REMOVAL_STEP)?;
     let mut removed = 0;
     let mut examined = 0;
     for (key, _) in &rows {
-        if examined >= limits::CLEANUP_STEP {
+        if examined >= limits::REMOVAL_STEP {
             break;
         }
         removed += 1;
         let parsed = table::parse_indexed_key(key);
-        let (entry, created_at) = parsed.ok_or_else(|| RowsError::invalid_key(Table::Indexed))?;
+        let (entry, created_at) = parsed.ok_or(InvalidKey(Table::Indexed))?;
         let is_removed = match &entry.reference {
-            // The row of a tag shows that the upstream delivered it once. Other upstreams are not asked for such tags.
+            // The row of a tag stays as long as its upstream exists. It shows that this upstream once delivered the
+            // tag, which keeps upstreams with a lower priority from being asked for it.
             Reference::Tag(_) => !exists,
             Reference::Digest(_) => is_invalidated(context, &entry, epoch)?,
         };
         if is_removed {
-            examined += entries::remove(context, &entry, &[])?.examined;
+            examined += entries::remove(context, &entry, &[])?;
         }
         entry_index::remove_invalidated(context, &entry, epoch, created_at)?;
     }
     Ok(Outcome::InvalidatedDropped { entries: removed, is_complete: false })
 }
 
-/// Whether the row of the entry is that of the invalidated epoch. It may have been recorded again.
+/// Whether the stored row of a digest still belongs to `epoch`, an invalidated generation of the upstream's cache. It
+/// does not if the digest was downloaded again since.
 fn is_invalidated(context: &Context<'_>, entry: &EntryRef, epoch: Epoch) -> Result<bool, ApplyError> {
     let Reference::Digest(digest) = &entry.reference else { return Ok(false) };
     let key = table::content_key(entry.upstream, &entry.repository, digest);

@@ -1,15 +1,17 @@
-//! When entries were last used. Entries are also used through the tags and manifests that name them.
+//! Tracks when cache entries were last used. A request for a tag or manifest also counts as a use of everything that it
+//! references.
 //!
 //! A client that already has the layers of an image does not request them again, and a client that has the whole image only sends
 //! a HEAD request for its tag. Neither is a download, but the whole image has to stay in the cache: the next client may need all
 //! of it while the upstream is unavailable. So when a tag or manifest is requested, [`record_request`] records a use of everything
 //! that it names, from an index down to the layers, and of its signatures: once per image in [`limits::LAST_USED_INTERVAL`], or more often if unused images
-//! are evicted soon. Cleanups then decide by [`at`], for one entry at a time.
+//! are evicted soon. The quota of entries then decides by [`at`], for one entry at a time.
 //!
 //! Invariant: according to [`at`], the content of a manifest was used at least as recently as the manifest itself. A recorded
 //! use therefore counts until the next one is recorded.
 //!
-//! The [`groups`] that have used an entry are recorded in the same way. If one of them has to make room, the entry stays for the others.
+//! The [`groups`] that have used an entry are recorded in the same way. If one group exceeds its quota, the entry stays
+//! cached for the others.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +28,7 @@ use crate::stored::objects;
 use crate::table::{self, Table};
 use crate::{ApplyError, Context};
 
-/// When, where and by which group an image was used.
+/// When an image was used, in which region, and by which group (tenant).
 #[derive(Clone, Copy)]
 struct ImageUse<'a> {
     at: Timestamp,
@@ -35,14 +37,14 @@ struct ImageUse<'a> {
 }
 
 impl ImageUse<'_> {
-    /// The last recorded use of an entry. `None` also if this group has not used it before.
+    /// The last recorded use of an entry. `None` if there is none, or if this group has never used the entry.
     fn previous(&self, context: &Context<'_>, entry: &EntryRef) -> Result<Option<Timestamp>, ApplyError> {
         Ok(row(context, entry)?.filter(|row| row.groups.contains(&self.group)).map(|row| row.at))
     }
 }
 
-/// Records a request for an entry, whether or not it was a download. Writes at most `rows_left` rows, and subtracts them from
-/// `rows_left`.
+/// Records that a client has requested a cache entry, whether or not it downloaded the content. For a tag or manifest,
+/// this counts as a use of the whole image. `rows_left` limits the rows that are written for that, and is decremented.
 pub(super) fn record_request(
     context: &mut Context<'_>,
     region: &RegionId,
@@ -71,10 +73,12 @@ pub(super) fn record_request(
     if !is_due(context, used, &manifest, &digest)? {
         return Ok(());
     }
-    record_image(context, used, manifest, digest, false, rows_left)
+    record_image(context, used, manifest, digest, Recorded::AllContent, rows_left)
 }
 
-/// Whether the last recorded use of an image is so old that another one is recorded, also in one of several regions.
+/// Whether this use of an image has to be recorded, because the last recorded one is too old. The time on the
+/// manifest's stored object in this region is checked too, because the time on the cache entry may come from a use in
+/// another region.
 fn is_due(context: &Context<'_>, used: ImageUse<'_>, manifest: &EntryRef, digest: &Digest) -> Result<bool, ApplyError> {
     let ImageUse { at, region, .. } = used;
     let Some(recorded) = used.previous(context, manifest)? else { return Ok(true) };
@@ -82,8 +86,9 @@ fn is_due(context: &Context<'_>, used: ImageUse<'_>, manifest: &EntryRef, digest
     Ok(at >= recorded.after(objects::use_interval(context, region)?))
 }
 
-/// Records a use of the content of a manifest that was just delivered. The content may have been cached long before, and the
-/// client may not request it. Content that is not cached gets no row: its time of creation will be later.
+/// Records a use of everything that a newly downloaded manifest references. Its layers may have been cached long
+/// before, and the client may not request them. A layer that is not cached gets no row: when it is downloaded, its
+/// creation time counts as its last use.
 pub(super) fn record_fetched(
     context: &mut Context<'_>,
     region: &RegionId,
@@ -97,18 +102,26 @@ pub(super) fn record_fetched(
         ImageUse { at: context.counters.now, region, group },
         manifest.clone(),
         digest,
-        true,
+        Recorded::CachedContent,
         &mut rows_left,
     )
 }
 
-/// Records a use of a manifest, and of all its content. Content that is not cached yet is often being downloaded.
+/// Selects the blobs and manifests of an image for which a use is recorded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Recorded {
+    /// All content of the image. This includes content that is not cached, because it is often just being downloaded.
+    AllContent,
+    CachedContent,
+}
+
+/// Records a use of a manifest, of everything that it references, and of its signatures.
 fn record_image(
     context: &mut Context<'_>,
     used: ImageUse<'_>,
     manifest: EntryRef,
     digest: Digest,
-    only_cached: bool,
+    content: Recorded,
     rows_left: &mut usize,
 ) -> Result<(), ApplyError> {
     let ImageUse { at, region, group } = used;
@@ -124,7 +137,7 @@ fn record_image(
             continue;
         }
         let key = table::content_key(entry.upstream, &entry.repository, &digest);
-        if !only_cached || context.rows.get(Table::ContentAccess, &key)?.is_some() {
+        if content == Recorded::AllContent || context.rows.get(Table::ContentAccess, &key)?.is_some() {
             record(context, &entry, at, group)?;
         }
         objects::record_use(context, region, &digest, at)?;
@@ -145,7 +158,7 @@ fn record_image(
     Ok(())
 }
 
-/// What a manifest names.
+/// The digests that a cached manifest references. `None` if `digest` is not a cached manifest.
 pub(super) fn children(
     context: &Context<'_>,
     entry: &EntryRef,
@@ -155,7 +168,8 @@ pub(super) fn children(
     Ok(load(context.rows, Table::Children, &key)?)
 }
 
-/// Whether content was used after its manifest, or by another group: through another image, or on its own.
+/// Whether `content` is also used independently of `manifest`, through another image or on its own. That is assumed if
+/// it was used later than the manifest, or by a group that has not used the manifest.
 pub(crate) fn is_used_without(
     context: &Context<'_>,
     content: &EntryRef,
@@ -166,7 +180,8 @@ pub(crate) fn is_used_without(
         return Ok(true);
     }
     let usage: Option<Usage> = load(context.rows, Table::Usage, &table::entry_key(content))?;
-    // Earlier downloads are part of the last pull of the image.
+    // A download of `content` shortly after the manifest's last use counts as part of the same pull. Only a later one
+    // is an independent use.
     Ok(usage.is_some_and(|usage| usage.downloaded_at > used.after(limits::LAST_USED_INTERVAL)))
 }
 
@@ -181,25 +196,26 @@ fn record(context: &mut Context<'_>, entry: &EntryRef, at: Timestamp, group: Gro
     Ok(store(context.rows, Table::EntryUses, &table::entry_key(entry), &row)?)
 }
 
-/// The groups that have used an entry.
+/// The groups (tenants) whose clients have used a cache entry.
 pub(crate) fn groups(context: &Context<'_>, entry: &EntryRef) -> Result<BTreeSet<GroupId>, ApplyError> {
     Ok(row(context, entry)?.unwrap_or_default().groups)
 }
 
-/// Adds a group to those that have used an entry. Unless `is_cached`, no row is created, because nothing would remove it.
-pub(super) fn add_group(
-    context: &mut Context<'_>,
-    entry: &EntryRef,
-    group: GroupId,
-    is_cached: bool,
-) -> Result<(), ApplyError> {
-    if row(context, entry)?.map_or(is_cached, |row| !row.groups.contains(&group)) {
+/// Adds a group to those that have used a cached entry.
+pub(super) fn add_group(context: &mut Context<'_>, entry: &EntryRef, group: GroupId) -> Result<(), ApplyError> {
+    if groups(context, entry)?.contains(&group) { Ok(()) } else { record(context, entry, Timestamp(0), group) }
+}
+
+/// Like [`add_group`], but only if the entry already has a record of use. The entry may not be cached, and a new record
+/// would then be left behind, because records are removed together with their cache entry.
+pub(super) fn add_group_if_used(context: &mut Context<'_>, entry: &EntryRef, group: GroupId) -> Result<(), ApplyError> {
+    if row(context, entry)?.is_some_and(|row| !row.groups.contains(&group)) {
         record(context, entry, Timestamp(0), group)?;
     }
     Ok(())
 }
 
-/// Removes a group from those that have used an entry. Returns one of the others.
+/// Removes a group from those that have used an entry. Returns one of the remaining groups, if there is any.
 pub(super) fn remove_group(
     context: &mut Context<'_>,
     entry: &EntryRef,
@@ -217,9 +233,19 @@ pub(crate) fn at(context: &Context<'_>, entry: &EntryRef, created_at: Timestamp)
     let recorded = row(context, entry)?.map_or(created_at, |row| row.at.max(created_at));
     let recorded = match &entry.reference {
         Reference::Tag(tag) if tag.subject().is_none() => recorded,
-        // Not every use is recorded.
+        // Uses through a manifest are recorded only once per `LAST_USED_INTERVAL`, so the real last use may be up to
+        // that much later.
         _ => recorded.after(limits::LAST_USED_INTERVAL),
     };
     let usage: Option<Usage> = load(context.rows, Table::Usage, &table::entry_key(entry))?;
     Ok(usage.map_or(recorded, |usage| usage.downloaded_at.max(recorded)))
+}
+
+/// The latest recorded use of any of these entries, in any region.
+pub(crate) fn recorded_anywhere(context: &Context<'_>, entries: &[EntryRef]) -> Result<Timestamp, ApplyError> {
+    let mut latest = Timestamp(0);
+    for entry in entries {
+        latest = latest.max(row(context, entry)?.unwrap_or_default().at);
+    }
+    Ok(latest)
 }

@@ -1,4 +1,4 @@
-//! The first configuration.
+//! Creates the initial configuration of a new cluster: one group, one virtual registry and its upstreams.
 
 use roadstead_proto::configuration::registry::{Group, GroupId, Registry, RegistryId};
 use roadstead_proto::limits;

@@ -1,4 +1,4 @@
-//! Groups.
+//! Creates and deletes groups, the tenants that own virtual registries, upstreams and tokens.
 
 use roadstead_proto::configuration::identity_provider::{ClaimRule, GitLabInstance};
 use roadstead_proto::configuration::registry::{Group, GroupId, GroupPath, GroupRef, Registry};
@@ -12,7 +12,8 @@ use crate::rows::{load, load_all, store};
 use crate::table::{self, Table, id_key};
 use crate::{ApplyError, Context};
 
-/// The counter of groups never reaches a higher id. Only groups that are named by number have one.
+/// Generated group ids never exceed this value. A higher id can only come from a client that has named a new group by
+/// its GitLab id.
 const COUNTED_ID_MAX: u64 = u32::MAX as u64;
 
 pub(super) fn find(context: &Context<'_>, group: &GroupRef) -> Result<Option<GroupId>, ApplyError> {
@@ -25,8 +26,9 @@ pub(super) fn find(context: &Context<'_>, group: &GroupRef) -> Result<Option<Gro
     })
 }
 
-/// The path of a GitLab group is not known here, so a group that is named by id gets the id as its path. Such ids are arbitrary,
-/// so the next free id for a path has to be searched for.
+/// Builds the row of a new group, without storing it. If `group` is a GitLab id, that id also serves as the path,
+/// because the real path is unknown here. If `group` is a path, the next free id is assigned. That id has to be
+/// searched for, because GitLab ids may occupy any number.
 pub(super) fn new(context: &mut Context<'_>, group: &GroupRef) -> Result<Group, ApplyError> {
     let (id, path) = match group {
         GroupRef::Id(id) => (*id, id.to_string()),
@@ -57,10 +59,11 @@ pub(crate) fn create(context: &mut Context<'_>, path: &GroupPath) -> Result<Outc
 pub(crate) fn delete(context: &mut Context<'_>, id: GroupId) -> Result<Outcome, ApplyError> {
     context.check_group(id)?;
     check_unused(context, id)?;
-    for table in [Table::Groups, Table::CleanupPolicies, Table::Cleanups] {
+    for table in [Table::Groups, Table::CleanupPolicies] {
         context.rows.delete(table, &id_key(id.0))?;
     }
-    // Audit records and usage statistics keep the id. A new group with the same id could read them.
+    // The id of a deleted group is never generated again. Audit records and usage statistics keep it, so a new group
+    // with the same id could read them.
     if id.0 <= COUNTED_ID_MAX {
         context.counters.last_group = context.counters.last_group.max(id.0);
     }

@@ -1,8 +1,9 @@
-//! Links: the ordered upstreams of a registry.
+//! Links, each of which attaches one upstream to a virtual registry at a position in its lookup order.
 //!
-//! Invariants: the positions of a registry's links are 1 to their number. An upstream is linked at most once to a registry. Each
-//! change invalidates the registry's routes. A registry that allows anonymous pulls uses no upstream of another group, unless an
-//! admin decided that: every command that links an upstream, opens a registry or gives an upstream another source checks it.
+//! Invariants: the positions of a registry's links run from 1 without gaps. An upstream is linked at most once to a
+//! registry. Each change invalidates the registry's routes, which remember the upstream that has each tag. A registry
+//! that allows anonymous pulls uses no upstream of another group, unless an admin decided so. This is checked when an
+//! upstream is linked, when anonymous pulls are allowed, and when the address or account of an upstream changes.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +20,7 @@ pub(crate) fn all(context: &Context<'_>) -> Result<Vec<Link>, ApplyError> {
     Ok(load_all(context.rows, Table::Links, &[])?)
 }
 
-/// The links of a registry, in lookup order.
+/// The links that attach upstreams to a virtual registry, in the order in which the upstreams are asked.
 pub(super) fn of_registry(context: &Context<'_>, registry: RegistryId) -> Result<Vec<Link>, ApplyError> {
     let mut links = all(context)?;
     links.retain(|link| link.registry == registry);
@@ -35,13 +36,15 @@ pub(crate) fn upstreams_beside(links: &[Link], upstream: UpstreamId) -> BTreeSet
     beside.map(|link| link.upstream).collect()
 }
 
-/// The position after the last one. Refused if the registry has the maximum number of links.
+/// The position at which an upstream is appended to a virtual registry with these `links`. Fails if the registry
+/// already has `at_most` upstreams.
 pub(super) fn next_position(links: &[Link], at_most: usize) -> Result<u32, ApplyError> {
     let next = u32::try_from(links.len()).ok().and_then(|count| count.checked_add(1));
     next.filter(|_| links.len() < at_most).ok_or(Refusal::TooManyUpstreams(at_most).into())
 }
 
-/// Refuses the command if clients without a token could then pull from an upstream of another group through this registry.
+/// Fails if `registry` allows anonymous pulls and one of `upstreams` belongs to another group (tenant). Only a command
+/// with `may_open_shared_upstreams` may expose such an upstream.
 pub(super) fn check_open(
     context: &Context<'_>,
     registry: &Registry,
@@ -58,7 +61,7 @@ pub(super) fn check_open(
     Ok(())
 }
 
-/// Links an upstream at a free position.
+/// Attaches an upstream to a virtual registry. `position` is its place in the lookup order, and must be free.
 pub(super) fn add(
     context: &mut Context<'_>,
     registry: RegistryId,
@@ -86,14 +89,15 @@ fn store_positions(context: &mut Context<'_>, links: &[Link]) -> Result<(), Appl
     Ok(())
 }
 
-/// Invalidates all stored routes of a registry.
+/// Invalidates all routes of a registry: the stored results of asking its upstreams in order for a tag.
 pub(super) fn invalidate_routes(context: &mut Context<'_>, id: RegistryId) -> Result<(), ApplyError> {
     let mut registry = context.registry(id)?;
     registry.routing = context.revision;
     Ok(store(context.rows, Table::Registries, &id_key(id.0), &registry)?)
 }
 
-/// Removes the link of an upstream to a registry, closes the gap, and invalidates the registry's routes.
+/// Detaches an upstream from a virtual registry, and renumbers the remaining upstreams. Also invalidates the registry's
+/// stored results of which upstream serves each tag.
 pub(super) fn remove(context: &mut Context<'_>, registry: RegistryId, upstream: UpstreamId) -> Result<(), ApplyError> {
     let (removed, remaining): (Vec<_>, Vec<_>) =
         of_registry(context, registry)?.into_iter().partition(|link| link.upstream == upstream);
@@ -145,7 +149,8 @@ pub(crate) fn replace(
     if before.iter().map(|link| &link.upstream).eq(upstreams) {
         return Ok(Outcome::Done);
     }
-    // A registry above a limit that was lowered can still be reordered and reduced.
+    // The configured limit `at_most` may have been lowered below the registry's current number of upstreams. The list
+    // can then still be reordered and shortened, but not extended.
     if upstreams.len() > at_most.max(before.len()) {
         return Err(Refusal::TooManyUpstreams(at_most).into());
     }
@@ -158,7 +163,8 @@ pub(crate) fn replace(
             return Err(Refusal::OtherGroup(added).into());
         }
         check_open(context, &registry, [added])?;
-        // Each link is checked alone, so the last ones may exceed the quota by some bytes.
+        // Each added upstream is checked against the size limit of the configuration on its own, so several together
+        // may exceed the limit by a few bytes.
         size_limit::check(context, Some(registry.group), None, &new_link(context, registry.id, added, 1))?;
     }
 

@@ -1,5 +1,6 @@
 //! Changes of the configuration: unique names, conflicts, and what is deleted with an object.
 
+pub(crate) mod cleanup_policies;
 pub(crate) mod first_start;
 pub(crate) mod groups;
 pub(crate) mod identity_providers;

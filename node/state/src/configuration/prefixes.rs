@@ -1,6 +1,8 @@
-//! The prefixes of registries. One that a group has used passes to another only after an admin has released it.
+//! The path prefixes by which clients address registries. A prefix that a group has used stays reserved for that group
+//! until an admin releases it.
 
-use roadstead_proto::configuration::prefix::{Prefix, PrefixClaim};
+use roadstead_proto::configuration::prefix::Prefix;
+use roadstead_proto::configuration::registry::PrefixClaim;
 use roadstead_proto::configuration::registry::{Group, Registry};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
@@ -9,7 +11,8 @@ use crate::rows::{load, load_all, store};
 use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
 
-/// Most former prefixes of a group. Beyond that, its oldest one is released.
+/// The most former path prefixes of virtual registries that one group keeps, so that no other group can take them.
+/// Beyond this number, the oldest one becomes free.
 const FORMER_MAX: usize = 100;
 
 fn key(prefix: &Prefix) -> &[u8] {
@@ -21,7 +24,9 @@ fn is_in_use(context: &Context<'_>, claim: &PrefixClaim) -> Result<bool, ApplyEr
     Ok(registry.is_some_and(|registry| registry.prefix.as_ref() == Some(&claim.prefix)))
 }
 
-/// The prefix that a registry gets. If it is taken, a chosen one is refused, and one that follows from the name is left out.
+/// The path prefix under which clients address a virtual registry: the explicitly chosen one, or else one derived from
+/// the registry's name. If the prefix is taken, an explicit choice is an error, whereas a derived one results in
+/// `None`.
 pub(super) fn choose(context: &Context<'_>, group: &Group, registry: &Registry) -> Result<Option<Prefix>, ApplyError> {
     let first_group = context.rows.scan(Table::Groups, &[], None, 1)?.pop();
     let is_first = first_group.is_none_or(|(key, _)| key == id_key(group.id.0));
@@ -37,7 +42,8 @@ pub(super) fn choose(context: &Context<'_>, group: &Group, registry: &Registry) 
     if registry.chosen_prefix.is_some() { Err(refusal.into()) } else { Ok(None) }
 }
 
-/// Records the prefix of a registry that has just been stored.
+/// Records that the path prefix of a newly stored virtual registry belongs to its group. Also frees the group's oldest
+/// unused prefixes beyond `FORMER_MAX`.
 pub(super) fn claim(context: &mut Context<'_>, group: &Group, registry: &Registry) -> Result<(), ApplyError> {
     let Some(prefix) = registry.prefix.clone() else { return Ok(()) };
     let claim = PrefixClaim { prefix, group_path: group.path.clone(), registry: registry.id, since: context.revision };

@@ -9,7 +9,7 @@ use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::wire::{Record, group_of_row};
 
-use crate::rows::{Rows, RowsError};
+use crate::rows::{Rows, RowsError, pages};
 use crate::table::Table;
 use crate::{ApplyError, Context};
 
@@ -28,13 +28,14 @@ const TABLES: [Table; 11] = [
     Table::GitLab,
 ];
 
-/// Overhead of a row in the message: the field number, and the length in at most four bytes.
+/// The bytes that each row adds to the protobuf message with the whole configuration: one for the field number, and at
+/// most four for the length.
 const ROW_OVERHEAD: usize = 5;
 
 /// Rows per scan.
 const SCAN_SIZE: usize = 1000;
 
-/// Sizes in bytes of the encoded message.
+/// The size of the configuration in bytes, when it is encoded as the message that gateways load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ConfigurationSize {
     /// Size of the registries and upstreams of the queried group.
@@ -43,7 +44,8 @@ pub struct ConfigurationSize {
     pub total: u64,
 }
 
-/// Computes the size of the configuration. It is never less than that of the encoded message.
+/// Computes the size of the configuration in bytes. The result is an upper bound for the encoded message that gateways
+/// load.
 ///
 /// # Errors
 /// If the rows cannot be read.
@@ -51,27 +53,21 @@ pub fn configuration_size(rows: &(impl Rows + ?Sized), group: GroupId) -> Result
     let mut size = ConfigurationSize::default();
     for table in TABLES {
         let is_per_group = matches!(table, Table::Registries | Table::Upstreams);
-        let mut after: Option<Vec<u8>> = None;
-        loop {
-            let chunk = rows.scan(table, &[], after.as_deref(), SCAN_SIZE)?;
-            for (_, row) in &chunk {
+        for page in pages(rows, table, &[], None, SCAN_SIZE) {
+            for (_, row) in &page? {
                 let length = (row.len() + ROW_OVERHEAD) as u64;
                 size.total += length;
-                if is_per_group && group_of_row(row).map_err(RowsError::new)? == group {
+                if is_per_group && group_of_row(row)? == group {
                     size.group += length;
                 }
             }
-            if chunk.len() < SCAN_SIZE {
-                break;
-            }
-            after = chunk.into_iter().next_back().map(|(key, _)| key);
         }
     }
     Ok(size)
 }
 
-/// Refuses a row that replaces `before` if the configuration would become too large. A row that does not grow is never refused,
-/// so that a full configuration can still be reduced.
+/// Fails if replacing the row `before` by `after` would make the configuration too large. A row that does not grow
+/// always passes, so that a full configuration can still be reduced.
 pub(crate) fn check<R: Record>(
     context: &Context<'_>,
     group: Option<GroupId>,
@@ -88,7 +84,8 @@ pub(crate) fn check<R: Record>(
     if size.total + growth > quota.total {
         return Err(Refusal::ConfigurationFull(quota.total).into());
     }
-    // A group has to leave as much space as it takes, so that other groups can still change theirs. Admins may use all of it.
+    // A group may take at most as much space as is still free, so that other groups can still change their
+    // configuration. An admin's quota has `per_group` equal to `total`, and may use all the space.
     let free = quota.total - size.total;
     let group_limit = if quota.per_group < quota.total { quota.per_group.min(free) } else { quota.total };
     if group.is_some() && size.group + growth > group_limit {

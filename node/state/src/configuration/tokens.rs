@@ -1,10 +1,10 @@
-//! Tokens.
+//! Creates, replaces and revokes access tokens.
 //!
-//! The hash of every admin token is remembered. Each gateway offers the token of its settings at its start, and only the metadata can
-//! tell a new token from an outdated one.
+//! The hash of every past admin token is remembered. At its start, each gateway tries to set the admin token from its
+//! own settings, and only this record can tell a new token from an outdated one.
 //!
-//! A token's last use has a table of its own. As a part of the configuration, it would make each gateway reload that after every
-//! sign-in.
+//! A token's last use has a table of its own. If it were part of the configuration, every sign-in would make each
+//! gateway reload the configuration.
 
 use roadstead_proto::configuration::registry::{Group, GroupId, TokenId};
 use roadstead_proto::configuration::token::{ADMIN_TOKEN_NAME, Role, Token, TokenHash, TokenUse};
@@ -24,8 +24,8 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateToken) -> Result<
     if tokens.iter().any(|token| token.group == create.group && token.name == create.name.as_str()) {
         return Err(Refusal::NameTaken.into());
     }
-    // Tokens are found by their hash, so two tokens with the same hash would be ambiguous. A former admin token may have
-    // been replaced because it leaked.
+    // Tokens are looked up by their hash, so a hash must be unique. A former admin token is refused too, because it may
+    // have been replaced after a leak.
     let was_admin_token = context.rows.get(Table::AdminTokens, &create.hash.0)?.is_some();
     if was_admin_token || tokens.iter().any(|token| token.hash == create.hash) {
         return Err(Refusal::TokenTaken.into());
@@ -46,7 +46,8 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateToken) -> Result<
     Ok(Outcome::TokenCreated(token.id))
 }
 
-/// Each hash is remembered while it is the admin token, so that it does not matter which command removes the token.
+/// Replaces the admin token. A token that has been the admin token before is refused. To detect that, each hash is
+/// recorded here when it becomes the admin token, and the record outlives the token.
 pub(crate) fn set_admin(context: &mut Context<'_>, hash: TokenHash) -> Result<Outcome, ApplyError> {
     // The first group has the lowest id, and is never deleted.
     let groups: Vec<Group> = load_all(context.rows, Table::Groups, &[])?;
@@ -63,7 +64,8 @@ pub(crate) fn set_admin(context: &mut Context<'_>, hash: TokenHash) -> Result<Ou
         return Err(Refusal::TokenTaken.into());
     }
     if let Some(current) = current {
-        // JWTs name a token by its id, so the new token gets another one.
+        // Issued JWTs refer to a token by its id. The new token gets another id, so that the JWTs of the old one become
+        // invalid.
         revoke(context, current.id)?;
     }
     context.rows.put(Table::AdminTokens, &hash.0, &[])?;
@@ -89,7 +91,8 @@ pub(crate) fn record_uses(context: &mut Context<'_>, uses: &[TokenUse]) -> Resul
             continue;
         }
         let last_use: Option<LastUse> = load(context.rows, Table::TokenUses, &key)?;
-        // A time in the future, from a wrong clock, would hide all uses until then.
+        // A stored time in the future comes from a wrong clock, and is ignored. Otherwise no use would be recorded
+        // until that time.
         let recorded = last_use.map(|last_use| last_use.at).filter(|at| context.counters.now.age_of(*at).is_some());
         if recorded < Some(*used_at) {
             store(context.rows, Table::TokenUses, &key, &LastUse { at: *used_at })?;
@@ -98,8 +101,7 @@ pub(crate) fn record_uses(context: &mut Context<'_>, uses: &[TokenUse]) -> Resul
     Ok(Outcome::Done)
 }
 
-/// Names are unique within a group, so only the group's tokens are searched. A token with the same name in another group is not
-/// replaced.
+/// Creates a token, or replaces the token with the same name in the same group. Names are unique only within a group.
 pub(crate) fn put(context: &mut Context<'_>, put: &PutToken) -> Result<Outcome, ApplyError> {
     context.check_group(put.group)?;
     let tokens: Vec<Token> = load_all(context.rows, Table::Tokens, &[])?;

@@ -2,7 +2,7 @@
 //!
 //! Deleting an upstream does not remove its cache entries: removing ten million rows here would block all other commands. The
 //! rows are unreachable, because every read and write first loads the upstream's row, and ids are never reused.
-//! [`crate::cache::invalidated_entries`] and [`crate::sweep`] remove them in steps.
+//! [`crate::cache::invalidated_entries`] and [`crate::sweep_expired_rows`] remove them in steps.
 
 use roadstead_proto::configuration::registry::{GroupId, Link, LinkId, Registry, RegistryId, UpstreamId};
 use roadstead_proto::configuration::secret::SealedSecret;
@@ -17,7 +17,8 @@ use crate::rows::{load_all, store};
 use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
 
-/// Creates an upstream and links it at a free position. If it is refused, nothing has been written.
+/// Creates an upstream and attaches it to `registry` at `position`, which must be free. If this is refused, no row has
+/// been written.
 pub(super) fn add(
     context: &mut Context<'_>,
     registry: &Registry,
@@ -96,11 +97,12 @@ pub(crate) fn update(
     if if_updated_at.is_some_and(|expected| expected != before.updated_at) {
         return Err(Refusal::Changed.into());
     }
-    // A password that was encrypted again has another ciphertext, so the credential identity is compared instead.
+    // The accounts are compared by their credential ids and not by the encrypted passwords, because encrypting the same
+    // password again gives another ciphertext.
     let source_changed = before.settings.url != settings.url || !before.settings.is_same_account(settings);
     if source_changed {
-        // The bootstrap may create upstreams with the same address and account. They can still be renamed: only changes that
-        // create such a pair are refused.
+        // The initial configuration may contain upstreams with the same address and account. So duplicates are checked
+        // only if the address or account changes, and such upstreams can still be renamed.
         check_duplicates(context, before.group, Some(id), settings)?;
     }
     check_open_elsewhere(context, &before, settings)?;
@@ -117,7 +119,8 @@ pub(crate) fn update(
         ..before.clone()
     };
     size_limit::check(context, Some(before.group), Some(&before), &upstream)?;
-    // The rules and owned names also determine which upstreams are asked for a name.
+    // Each virtual registry remembers which upstream serves a tag. These records become invalid if the upstream's
+    // address or account changes, or a setting that decides which images it is asked for.
     if source_changed
         || before.settings.host_only != settings.host_only
         || before.settings.policy() != settings.policy()
@@ -130,8 +133,9 @@ pub(crate) fn update(
     Ok(Outcome::Done)
 }
 
-/// An admin who lets clients without a token pull from an upstream of another group decides that for its address and account at
-/// that time. Refuses others, but not another password of the same account.
+/// Refuses a change of the upstream's address or account if a registry of another group allows anonymous pulls from it.
+/// An admin has approved that only for the previous address and account, so the change needs an admin too. A new
+/// password for the same account is allowed, and so is removing the account.
 fn check_open_elsewhere(
     context: &Context<'_>,
     before: &Upstream,
@@ -155,8 +159,9 @@ fn check_open_elsewhere(
     Ok(())
 }
 
-/// The password is the same, so no cache entries are invalidated. The update time changes, so that an update based on the previous
-/// row is refused and does not restore the old ciphertext.
+/// Stores the password of an upstream encrypted with another key. The password itself is unchanged, so no cache entries
+/// are invalidated. The update time changes, so that an update based on the previous row is refused and does not
+/// restore the old ciphertext.
 pub(crate) fn reseal(
     context: &mut Context<'_>,
     id: UpstreamId,
@@ -177,14 +182,14 @@ pub(crate) fn reseal(
     Ok(Outcome::Done)
 }
 
-/// Strictly later than the last change. Otherwise two changes within one millisecond would both pass the check of
-/// `if_updated_at`.
+/// The new `updated_at` of an upstream, which is strictly later than the previous one. Otherwise two changes within one
+/// millisecond would both pass the check of `if_updated_at`.
 fn next_update_time(context: &Context<'_>, upstream: &Upstream) -> Timestamp {
     context.counters.now.max(Timestamp(upstream.updated_at.0.saturating_add(1)))
 }
 
-/// Invalidates the routes of all registries that use the upstream: with another address or account, it may have tags that it did
-/// not have before.
+/// Makes all virtual registries that use the upstream forget which upstream serves each tag. With another address,
+/// account or rules, this upstream may have tags that it did not have before.
 fn invalidate_routes(context: &mut Context<'_>, upstream: UpstreamId) -> Result<(), ApplyError> {
     for registry in linked_to(context, upstream)? {
         links::invalidate_routes(context, registry)?;

@@ -4,12 +4,13 @@ use roadstead_proto::configuration::cleanup_policy::{Cadence, CleanupSettings};
 use roadstead_proto::configuration::identity_provider::{
     Claim, ClaimRuleSettings, Claims, Jwks, ProjectRule, ProjectRules, ProviderKind, ProviderSettings,
 };
-use roadstead_proto::configuration::registry::{ClaimRuleId, GroupId, IdentityProviderId, SigningKeyId, TokenId};
+use roadstead_proto::configuration::registry::{
+    ClaimRuleId, GroupId, IdentityProviderId, RegionId, SigningKeyId, TokenId,
+};
 use roadstead_proto::configuration::rule::{Effect, Rule, Rules};
 use roadstead_proto::configuration::secret::SealedSecret;
 use roadstead_proto::configuration::token::{Role, TokenHash, TokenUse};
-use roadstead_proto::epoch::FencingToken;
-use roadstead_proto::metadata::command::{Command, CreateToken, EndCleanup, UpdateCleanupPolicy};
+use roadstead_proto::metadata::command::{Command, CreateToken, UpdateCleanupPolicy};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::refusal::Refusal;
@@ -118,7 +119,7 @@ pub(super) async fn every_change_of_the_configuration_is_announced<S: MetaStore 
     assert_eq!(now.upstreams[0].epoch, start.upstreams[0].epoch, "cache entries stay valid");
 }
 
-pub(super) async fn a_cleanup_begins_when_it_is_due_and_requires_its_token<S: MetaStore + Leases>(store: &S) {
+pub(super) async fn a_group_has_one_cleanup_policy_which_waits_until_it_is_due<S: MetaStore + Leases>(store: &S) {
     store.propose(two_upstreams()).await.expect("bootstrap");
     let create = Command::CreateCleanupPolicy { group: GROUP, settings: CleanupSettings::default() };
     store.propose(create.clone()).await.expect("created");
@@ -133,12 +134,10 @@ pub(super) async fn a_cleanup_begins_when_it_is_due_and_requires_its_token<S: Me
     };
     store.propose(Command::UpdateCleanupPolicy(daily)).await.expect("changed");
     // The store uses its own clock: the run is due in a day, and cannot begin earlier.
-    let early = store.propose(Command::BeginCleanup { group: GROUP, keep: None }).await;
-    assert_eq!(early, Err(MetaError::Refused(Refusal::Changed)));
-    let run = FencingToken(1);
-    let step = store.propose(Command::DropUnused { group: GROUP, run, confirmed: Timestamp(u64::MAX) }).await;
-    assert_eq!(step, Err(MetaError::Refused(Refusal::LeaseLost)));
-    let end = EndCleanup { group: GROUP, run, deleted_entries: 1, deleted_bytes: 2, failure: None };
-    assert_eq!(store.propose(Command::EndCleanup(end)).await, Err(MetaError::Refused(Refusal::LeaseLost)));
+    let region = RegionId::default_region();
+    let early = Command::EvictUnused { region, group: GROUP, protected: Vec::new(), confirmed: Timestamp(u64::MAX) };
+    store.propose(early).await.expect("nothing to do");
+    let configuration = store.configuration(Consistency::Linearizable).await.expect("read");
+    assert_eq!(configuration.cleanup_policies[0].last_run, None);
     assert_eq!(store.propose(Command::DeleteCleanupPolicy(GROUP)).await, Ok(Outcome::Done));
 }

@@ -1,4 +1,4 @@
-//! What a completion records, and which entries get content access.
+//! Checks what a completed download records, and which repositories get access to the downloaded content.
 
 use roadstead_proto::cache::entry::{ContentKind, EntryRef, TagKey, Touch};
 use roadstead_proto::cache::lease::{
@@ -55,7 +55,7 @@ pub(super) async fn a_completion_records_tag_route_and_content<S: MetaStore + Le
     let manifest = content(store, &blob(2, "library/x")).await;
     assert_eq!(manifest.location.expect("a location").key.token, token);
     let access = manifest.upstreams[0].access.clone().expect("content access");
-    assert_eq!((access.kind, access.sha1, access.size), (ContentKind::Manifest, Some([7; 20]), LAYER.len() as u64));
+    assert_eq!((access.kind, access.size), (ContentKind::Manifest, LAYER.len() as u64));
     let child = ContentQuery {
         upstreams: vec![UpstreamId(1), UpstreamId(2)],
         repository: entry.repository.clone(),
@@ -99,7 +99,7 @@ pub(super) async fn a_damaged_object_is_replaced<S: MetaStore + Leases>(store: &
     }
 }
 
-/// The same key, for a download into another region's object store.
+/// Returns `key` with another region, for a download into that region's object store.
 fn in_other_region(key: LeaseKey) -> LeaseKey {
     match key {
         LeaseKey::Blob { source, digest, .. } => {
@@ -121,7 +121,7 @@ async fn copy_to_other_region<S: MetaStore + Leases>(
     let key = request.key.clone();
     let region = request.region.clone();
     let Acquired::Granted(token) = store.acquire(request).await? else { panic!("expected a grant") };
-    let copied = FetchedContent { region, copied: true, sha1: None, ..fetched(token) };
+    let copied = FetchedContent { region, copied: true, ..fetched(token) };
     store.complete(Completion { fetched: Some(copied), ..completion(key, token, entry) }).await
 }
 

@@ -45,7 +45,6 @@ pub(super) async fn entries_are_listed<S: MetaStore + Leases>(store: &S) {
     assert_eq!((paths(&found), found.total), (vec!["library/x/manifests/1.0".to_owned()], Some(1)));
     let [row] = &found.entries[..] else { panic!("expected one row, got {:?}", found.entries) };
     assert_eq!((row.digest, row.usage.downloads, row.kind), (digest(), 3, ContentKind::Manifest));
-    assert_eq!(row.content.as_ref().map(|content| content.sha1), Some(Some([7; 20])));
     assert_eq!(row.upstream_etag.as_deref(), Some("\"etag\""));
     let single = store.entry(&entry, Consistency::Linearizable).await;
     assert_eq!(single, Ok(Some(row.clone())));

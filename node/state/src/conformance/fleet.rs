@@ -1,4 +1,4 @@
-//! Reports between gateways.
+//! Checks the status reports that gateways exchange through their keep-alives.
 
 use std::time::Duration;
 

@@ -52,7 +52,7 @@ where
         access:
             tokens_are_created_used_and_revoked,
             every_change_of_the_configuration_is_announced,
-            a_cleanup_begins_when_it_is_due_and_requires_its_token;
+            a_group_has_one_cleanup_policy_which_waits_until_it_is_due;
         leases:
             one_holder_per_key,
             tokens_strictly_increase,

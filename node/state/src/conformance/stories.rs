@@ -1,4 +1,4 @@
-//! Stories of requests.
+//! Checks the storing and searching of stories: the recorded steps of failed or slow requests.
 
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::metadata::command::Command;

@@ -1,4 +1,4 @@
-//! A prepared store, and the actions of a gateway.
+//! Helpers of the conformance checks: they prepare a store, and send the commands that a gateway would send.
 
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ pub(super) fn two_upstreams() -> Command {
     })
 }
 
-/// A store with registry 1 and upstreams 1 and 2.
+/// Creates registry 1 with upstreams 1 and 2, and returns the session of a gateway.
 pub(super) async fn prepared<S: MetaStore + Leases>(store: &S) -> SessionId {
     store.propose(two_upstreams()).await.expect("bootstrap");
     session(store, "gateway-1").await
@@ -146,7 +146,6 @@ pub(super) fn fetched(token: FencingToken) -> FetchedContent {
         size: LAYER.len() as u64,
         media_type: MediaType::octet_stream(),
         kind: ContentKind::Blob,
-        sha1: Some([7; 20]),
         children: Vec::new(),
         unreadable: None,
         copied: false,

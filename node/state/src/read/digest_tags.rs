@@ -1,4 +1,5 @@
-//! Finds the tags that have pointed to a manifest, for the cooldown of a pull by digest.
+//! Finds the tags that have pointed to a manifest, so that a cooldown (a minimum age of images) also applies to a pull
+//! by digest.
 //!
 //! There is no index: only manifests that are younger than a cooldown are looked up, and gateways remember the result.
 
@@ -11,14 +12,15 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::metadata::row::Children;
 use roadstead_proto::wire::Record as _;
 
-use crate::rows::{Rows, RowsError, load};
+use crate::rows::{InvalidKey, Rows, RowsError, load, pages};
 use crate::table::{self, Table};
 
-/// Most manifests and most tags of a repository that are examined. What is beyond them counts as having no tag.
+/// Most manifests, and most tags, of a repository that are examined. Tags beyond this limit are not found.
 const ROWS_MAX: usize = 20_000;
-/// Rows that are read together. A manifest names at most some thousand digests.
+/// Number of rows in one scan. The row of a manifest lists at most some thousand digests.
 const ROWS_AT_ONCE: usize = 100;
-/// Most entries in a response. The oldest are kept, because a cooldown ends first for them.
+/// The most tags in a response. Those that were seen earliest are kept, because they are the first to reach the minimum
+/// age that a cooldown rule requires.
 const TAGS_MAX: usize = 100;
 
 pub fn digest_tags(rows: &dyn Rows, query: &DigestTagsQuery) -> Result<DigestTags, RowsError> {
@@ -26,9 +28,9 @@ pub fn digest_tags(rows: &dyn Rows, query: &DigestTagsQuery) -> Result<DigestTag
     for upstream in &query.upstreams {
         let indexes = indexes_of(rows, *upstream, query)?;
         for_each_row(rows, Table::Tags, &table::repository_prefix(*upstream, &query.repository), |key, value| {
-            let entry = table::entry_of_tag_key(key).ok_or_else(|| RowsError::invalid_key(Table::Tags))?;
+            let entry = table::entry_of_tag_key(key).ok_or(InvalidKey(Table::Tags))?;
             let Some(tag) = entry.reference.tag().filter(|tag| tag.subject().is_none()) else { return Ok(()) };
-            let history = TagEntry::decode(value).map_err(RowsError::new)?.history;
+            let history = TagEntry::decode(value)?.history;
             let earliest = history.iter().rev().min_by_key(|seen| seen.first_seen_at);
             for seen in history.iter().filter(|seen| seen.digest == query.digest || indexes.contains(&seen.digest)) {
                 let SeenDigest { digest, first_seen_at } = *seen;
@@ -58,12 +60,12 @@ pub fn digest_tags(rows: &dyn Rows, query: &DigestTagsQuery) -> Result<DigestTag
     Ok(DigestTags { tags })
 }
 
-/// The cached manifests that name the digest.
+/// The cached manifests, usually image indexes, that reference the queried digest.
 fn indexes_of(rows: &dyn Rows, upstream: UpstreamId, query: &DigestTagsQuery) -> Result<BTreeSet<Digest>, RowsError> {
     let mut indexes = BTreeSet::new();
     for_each_row(rows, Table::Children, &table::repository_prefix(upstream, &query.repository), |key, value| {
-        if Children::decode(value).map_err(RowsError::new)?.0.contains(&query.digest) {
-            let entry = table::entry_of_content_key(key).ok_or_else(|| RowsError::invalid_key(Table::Children))?;
+        if Children::decode(value)?.0.contains(&query.digest) {
+            let entry = table::entry_of_content_key(key).ok_or(InvalidKey(Table::Children))?;
             indexes.extend(entry.reference.digest());
         }
         Ok(())
@@ -77,14 +79,8 @@ fn for_each_row(
     prefix: &[u8],
     mut examine: impl FnMut(&[u8], &[u8]) -> Result<(), RowsError>,
 ) -> Result<(), RowsError> {
-    let mut after: Option<Vec<u8>> = None;
-    for _ in 0..ROWS_MAX / ROWS_AT_ONCE {
-        let mut chunk = rows.scan(table, prefix, after.as_deref(), ROWS_AT_ONCE)?;
-        chunk.iter().try_for_each(|(key, value)| examine(key, value))?;
-        if chunk.len() < ROWS_AT_ONCE {
-            break;
-        }
-        after = chunk.pop().map(|(key, _)| key);
+    for page in pages(rows, table, prefix, None, ROWS_AT_ONCE).take(ROWS_MAX / ROWS_AT_ONCE) {
+        page?.iter().try_for_each(|(key, value)| examine(key, value))?;
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ use roadstead_proto::metadata::row::{EntryCount, Indexed};
 use roadstead_proto::wire::Record;
 
 use super::single::{self, upstream};
-use crate::rows::{Rows, RowsError, load};
+use crate::rows::{InvalidKey, Rows, RowsError, load, pages};
 use crate::table::{self, Table, id_key};
 
 /// Most rows that one scan returns.
@@ -22,19 +22,19 @@ const CHUNK_MAX: usize = 1000;
 pub fn entry_counts(rows: &dyn Rows) -> Result<EntryCounts, RowsError> {
     let rows = rows.scan(Table::EntryCounts, &[], None, usize::MAX)?;
     let parse = |(key, value): &(Vec<u8>, Vec<u8>)| {
-        let id = key.as_slice().try_into().map_err(|_| RowsError::invalid_key(Table::EntryCounts))?;
-        Ok((UpstreamId(u64::from_be_bytes(id)), EntryCount::decode(value).map_err(RowsError::new)?))
+        let id = key.as_slice().try_into().map_err(|_| InvalidKey(Table::EntryCounts))?;
+        Ok((UpstreamId(u64::from_be_bytes(id)), EntryCount::decode(value)?))
     };
     rows.iter().map(parse).collect::<Result<_, _>>().map(EntryCounts)
 }
 
 /// A page of an upstream's cache entries.
 ///
-/// Examines at most [`limits::ENTRIES_SCAN_MAX`] rows, with a thousand in memory at a time. The names of the matches in one
-/// repository are all kept, to be sorted.
+/// Examines at most [`limits::ENTRIES_SCAN_MAX`] rows, and reads a thousand at a time. If the query names a repository,
+/// the names of all matches are held in memory, because they have to be sorted.
 pub fn entries(rows: &dyn Rows, query: &EntryQuery) -> Result<EntryPage, RowsError> {
     let Some(upstream) = upstream(rows, query.upstream)? else { return Ok(EntryPage::default()) };
-    let per_page = query.per_page.min(limits::ENTRIES_PER_PAGE_MAX);
+    let per_page = query.per_page.min(limits::PER_PAGE_MAX);
     let filter = EntryFilter {
         search: query.search.as_deref().filter(|text| !text.is_empty()).map(str::to_ascii_lowercase),
         skip: query.page.saturating_sub(1).saturating_mul(per_page as u64),
@@ -71,12 +71,12 @@ struct EntryFilter {
 }
 
 impl EntryFilter {
-    /// Whether only some of the rows match.
+    /// Whether the filter can reject rows. If not, every row of the index matches.
     fn selects(&self) -> bool {
         self.search.is_some() || self.reserved
     }
 
-    /// The entry of a row, if it matches.
+    /// Decodes a row into a cache entry and its kind. Returns `None` if the entry does not match this filter.
     fn entry(
         &self,
         upstream: &Upstream,
@@ -84,10 +84,10 @@ impl EntryFilter {
         value: &[u8],
     ) -> Result<Option<(EntryRef, ContentKind)>, RowsError> {
         let (entry, kind) = if !self.reserved {
-            let (entry, _) = table::parse_indexed_key(key).ok_or_else(|| RowsError::invalid_key(Table::Indexed))?;
-            (entry, Indexed::decode(value).map_err(RowsError::new)?.kind)
-        } else if TagEntry::decode(value).map_err(RowsError::new)?.upstream_epoch != upstream.epoch {
-            (table::entry_of_tag_key(key).ok_or_else(|| RowsError::invalid_key(Table::Tags))?, ContentKind::Manifest)
+            let (entry, _) = table::parse_indexed_key(key).ok_or(InvalidKey(Table::Indexed))?;
+            (entry, Indexed::decode(value)?.kind)
+        } else if TagEntry::decode(value)?.upstream_epoch != upstream.epoch {
+            (table::entry_of_tag_key(key).ok_or(InvalidKey(Table::Tags))?, ContentKind::Manifest)
         } else {
             return Ok(None);
         };
@@ -98,7 +98,8 @@ impl EntryFilter {
         self.search.as_ref().is_none_or(|search| path_contains(entry, kind, search))
     }
 
-    /// How many rows to read next, at most. A search reads all rows, a plain list stops one row after its page.
+    /// How many rows to read in the next scan. A search has to read all rows, whereas an unfiltered list stops one row
+    /// after the requested page.
     fn chunk_size(&self, matches: &EntryMatches) -> usize {
         let end = self.skip.saturating_add(self.take as u64).saturating_add(1);
         let left = usize::try_from(end.saturating_sub(matches.count)).unwrap_or(CHUNK_MAX);
@@ -118,7 +119,8 @@ struct EntryMatches {
 }
 
 impl EntryMatches {
-    /// Whether the page is complete, and `has_next` is known. One more row is enough for that; only a search counts all rows.
+    /// Whether the scan can stop, because the requested page is full and one more match proves that there is a next
+    /// page. Always `false` for a search, which counts all matches.
     fn is_enough(&self, filter: &EntryFilter) -> bool {
         !filter.selects() && self.count > filter.skip.saturating_add(filter.take as u64)
     }
@@ -163,7 +165,8 @@ fn find_entries(rows: &dyn Rows, upstream: &Upstream, filter: &EntryFilter) -> R
     }
 }
 
-/// Reads the tags and the content access of one repository. The index is of no use here, because it is ordered by time.
+/// Finds the cached tags and digests of one repository that match `filter`. It reads their tables directly, because the
+/// index of cache entries is ordered by time and not by repository.
 fn find_in_repository(
     rows: &dyn Rows,
     upstream: &Upstream,
@@ -175,31 +178,29 @@ fn find_in_repository(
     let mut found = Vec::new();
     let mut scanned = 0;
     for &table in tables {
-        let mut after = None::<Vec<u8>>;
-        while scanned < limits::ENTRIES_SCAN_MAX {
-            let mut chunk = rows.scan(table, &prefix, after.as_deref(), CHUNK_MAX)?;
+        for chunk in pages(rows, table, &prefix, None, CHUNK_MAX) {
+            if scanned >= limits::ENTRIES_SCAN_MAX {
+                break;
+            }
+            let chunk = chunk?;
             scanned += chunk.len();
             for (key, value) in &chunk {
                 let (entry, kind, epoch, created_at) = if table == Table::Tags {
-                    let tag = TagEntry::decode(value).map_err(RowsError::new)?;
+                    let tag = TagEntry::decode(value)?;
                     (table::entry_of_tag_key(key), ContentKind::Manifest, tag.upstream_epoch, tag.created_at)
                 } else {
-                    let access = ContentAccess::decode(value).map_err(RowsError::new)?;
+                    let access = ContentAccess::decode(value)?;
                     (table::entry_of_content_key(key), access.kind, access.upstream_epoch, access.created_at)
                 };
-                let entry = entry.ok_or_else(|| RowsError::invalid_key(table))?;
+                let entry = entry.ok_or(InvalidKey(table))?;
                 if (epoch != upstream.epoch) == filter.reserved && filter.finds(&entry, kind) {
                     found.push((created_at, entry, kind));
                 }
             }
-            if chunk.len() < CHUNK_MAX {
-                break;
-            }
-            after = chunk.pop().map(|(key, _)| key);
         }
     }
     if !filter.reserved {
-        // The order of the index.
+        // Sorted like the entry index: newest first, and digests before tags.
         found.sort_by_key(|(created_at, entry, _)| (Reverse(*created_at), entry.reference.tag().is_some()));
     }
     let count = found.len() as u64;
@@ -212,10 +213,12 @@ fn path_contains(entry: &EntryRef, kind: ContentKind, search: &str) -> bool {
     format!("/{}", entry.relative_path(kind)).to_ascii_lowercase().contains(search)
 }
 
-/// One entry or reserved tag.
+/// Looks up one cache entry. It also finds an invalidated tag, which is kept only to stop upstreams with a lower
+/// priority from delivering the same name.
 pub fn entry(rows: &dyn Rows, entry: &EntryRef) -> Result<Option<CachedEntry>, RowsError> {
     let Some(upstream) = upstream(rows, entry.upstream)? else { return Ok(None) };
-    // The kind is only a default: a stored row contains its own.
+    // `ContentKind::Manifest` is used only if the entry is a tag, which always points to a manifest. For a digest, the
+    // kind is taken from the stored row.
     cached(rows, &upstream, entry.clone(), ContentKind::Manifest)
 }
 

@@ -1,11 +1,11 @@
-//! Queries over the rows, shared by all hosts of the state machine.
+//! Read-only queries of the metadata tables. Both the raft node and the in-memory store for tests use them.
 //!
 //! This file has the reads of the configuration, tags, tokens, sessions and leases.
 
+mod blob_reuse_across_upstreams;
 mod digest_tags;
 pub mod entries;
 pub(crate) mod objects;
-mod shared_content;
 mod single;
 pub mod statistics;
 
@@ -13,12 +13,11 @@ pub use digest_tags::digest_tags;
 pub use entries::{entries, entry, entry_counts};
 pub use objects::{objects, storage, unknown_objects};
 pub use single::counters;
-use single::upstream;
 pub use single::usage;
-pub(super) use single::{content_access, fetched, location, locations};
+pub(super) use single::{content_access, fetched, location, locations, upstream};
 pub use statistics::statistics;
 
-use crate::rows::{Rows, RowsError, load, load_all};
+use crate::rows::{InvalidKey, Rows, RowsError, load, load_all};
 use crate::table::{self, Table, id_key};
 use roadstead_proto::cache::entry::{EntryRef, Route, TagEntry, TagKey};
 use roadstead_proto::cache::lease::{LeaseKey, SessionId};
@@ -31,7 +30,7 @@ use roadstead_proto::metadata::query::{ContentQuery, ContentView, TagView, Token
 use roadstead_proto::metadata::row::{LastUse, Lease, Purge, Session};
 use roadstead_proto::wire::Record;
 
-/// The whole configuration, as of `revision`.
+/// Reads the whole configuration. `revision` is the raft log index that `rows` reflects.
 pub fn configuration(rows: &dyn Rows, revision: Revision) -> Result<Configuration, RowsError> {
     let mut links: Vec<Link> = load_all(rows, Table::Links, &[])?;
     links.sort_by_key(|link| (link.registry, link.position));
@@ -58,7 +57,8 @@ pub fn tag(rows: &dyn Rows, key: &TagKey) -> Result<TagView, RowsError> {
     for absence in std::mem::take(&mut route.not_here) {
         let reference = Reference::Tag(key.tag.clone());
         let entry = EntryRef { upstream: absence.upstream, repository: key.repository.clone(), reference };
-        // An entry that was deleted since shows that the upstream got the tag after this answer.
+        // This upstream once answered that it does not have the tag. That answer is ignored if the tag was deleted from
+        // this upstream's cache afterwards, because the upstream may have received the tag since.
         let purge: Option<Purge> = load(rows, Table::Purges, &table::entry_key(&entry))?;
         if purge.is_none_or(|purge| purge.at < absence.asked_at) {
             route.not_here.push(absence);
@@ -68,7 +68,8 @@ pub fn tag(rows: &dyn Rows, key: &TagKey) -> Result<TagView, RowsError> {
     Ok(TagView { route: Some(route), entry })
 }
 
-/// A tag of an upstream, of any epoch. For a signature tag, it may be a [`TagEntry::missing`].
+/// The stored row of a tag at an upstream, even if the upstream's cache was cleared since. For a signature tag that the
+/// upstream does not have, it may be the placeholder [`TagEntry::missing`].
 pub fn tag_entry(
     rows: &dyn Rows,
     id: UpstreamId,
@@ -82,7 +83,8 @@ pub fn tag_entry(
     }
 }
 
-/// Location, content access and descriptors of a digest.
+/// What the metadata knows about a digest: where it is stored, and for each queried upstream, whether that has
+/// delivered it for the repository, and its descriptor.
 pub fn content(rows: &dyn Rows, query: &ContentQuery, revision: Revision) -> Result<ContentView, RowsError> {
     let mut upstreams = Vec::with_capacity(query.upstreams.len());
     for id in &query.upstreams {
@@ -92,7 +94,7 @@ pub fn content(rows: &dyn Rows, query: &ContentQuery, revision: Revision) -> Res
             upstream: *id,
             access: content_access(rows, &upstream, &query.repository, &query.digest)?,
             descriptor: load(rows, Table::Descriptors, &key)?,
-            may_share: shared_content::could_download(rows, &upstream, &query.digest)?,
+            may_share: blob_reuse_across_upstreams::could_download(rows, &upstream, &query.digest)?,
         });
     }
     let location = location(rows, &query.digest, &query.region)?;
@@ -111,18 +113,18 @@ pub fn tokens(rows: &dyn Rows, group: Option<GroupId>) -> Result<Vec<TokenView>,
     tokens.into_iter().map(view).collect()
 }
 
-/// The open sessions, ordered by id.
+/// The gateways that are registered in the cluster (their open sessions), ordered by session id.
 pub fn sessions(rows: &(impl Rows + ?Sized)) -> Result<Vec<(SessionId, Session)>, RowsError> {
     rows.scan(Table::Sessions, &[], None, usize::MAX)?
         .iter()
         .map(|(key, value)| {
-            let id = table::session_of_key(key).ok_or_else(|| RowsError::invalid_key(Table::Sessions))?;
-            Ok((id, Session::decode(value).map_err(RowsError::new)?))
+            let id = table::session_of_key(key).ok_or(InvalidKey(Table::Sessions))?;
+            Ok((id, Session::decode(value)?))
         })
         .collect()
 }
 
-/// The lease that is held for a key.
+/// The lease that a gateway currently holds on the download `key`, if any.
 pub fn lease(rows: &(impl Rows + ?Sized), key: &LeaseKey) -> Result<Option<Lease>, RowsError> {
     load(rows, Table::Leases, &table::lease_key(key))
 }

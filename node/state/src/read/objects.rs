@@ -1,4 +1,5 @@
-//! The objects of a region's store: live ones, retired ones, and the space that they take.
+//! Queries for the objects in a region's store: those in use (live), those that wait for deletion (retired), and the
+//! space that they take.
 
 use roadstead_proto::cache::entry::{BlobLocation, ContentAccess, EntryRef, ObjectKey};
 use roadstead_proto::cache::object::{
@@ -11,21 +12,24 @@ use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
 
 use super::single;
-use crate::rows::{Rows, RowsError, load};
+use crate::rows::{InvalidKey, Rows, RowsError, load};
 use crate::table::{self, Table};
 
-/// Retired objects of one response.
+/// The most objects awaiting deletion that one response lists. The limit is exceeded if a single raft command has
+/// marked more for deletion.
 const RETIRED_PER_RESPONSE: usize = 8000;
-/// Most locations that one page of live objects examines.
+/// The most rows of `Table::Locations` that are examined for one page of the list of stored objects.
 const OBJECTS_PER_PAGE: usize = 500;
-/// Most repositories of one object in a response. A base layer may be in thousands.
+/// The most repositories that a response lists for one stored object. A base layer may be in thousands.
 const REFERENCES_MAX: usize = 1000;
 
 pub fn storage(rows: &dyn Rows, query: &StorageQuery) -> Result<StorageView, RowsError> {
     let region = &query.region;
     let after = table::retired_after(&query.region, query.after);
     let mut limit = RETIRED_PER_RESPONSE;
-    // A response has all objects of each revision, so it must have more than one revision, or all of them.
+    // The objects that await deletion are paged by the raft log index (revision) at which they were marked. So the
+    // objects of one revision must be on one page. The limit is doubled until the scan reaches a second revision or the
+    // end.
     let found = loop {
         let found = rows.scan(Table::RetiredObjects, &table::region_key(region), Some(&after), limit)?;
         let revision =
@@ -40,15 +44,16 @@ pub fn storage(rows: &dyn Rows, query: &StorageQuery) -> Result<StorageView, Row
         .into_iter()
         .map(|(key, value)| {
             let parsed = table::parse_retired_key(&key);
-            let (revision, object) = parsed.ok_or_else(|| RowsError::invalid_key(Table::RetiredObjects))?;
-            let RetiredObject { size, retired_at } = RetiredObject::decode(&value).map_err(RowsError::new)?;
+            let (revision, object) = parsed.ok_or(InvalidKey(Table::RetiredObjects))?;
+            let RetiredObject { size, retired_at } = RetiredObject::decode(&value)?;
             let live: Option<BlobLocation> =
                 load(rows, Table::Locations, &table::location_key(&object.digest, region))?;
             let is_live = live.is_some_and(|live| live.key == object);
             Ok(Retired { revision, object, size, retired_at, is_live })
         })
         .collect::<Result<Vec<_>, RowsError>>()?;
-    // The last revision may continue on the next page.
+    // The scan has hit its limit, so it may have missed some objects of the last revision (raft log index). All objects
+    // of that revision are left for the next page.
     if is_cut && let Some(last) = retired.last().map(|retired| retired.revision) {
         retired.retain(|retired| retired.revision < last);
     }
@@ -56,14 +61,13 @@ pub fn storage(rows: &dyn Rows, query: &StorageQuery) -> Result<StorageView, Row
 }
 
 pub fn objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, RowsError> {
-    // After the last region of the digest.
+    // Keys are (digest, region), so the scan starts after all regions of the digest `query.after`.
     let after = query.after.as_ref().map(table::locations_end);
     let found = rows.scan(Table::Locations, &[], after.as_deref(), OBJECTS_PER_PAGE)?;
-    let parse = |(key, _): &(Vec<u8>, Vec<u8>)| {
-        table::parse_location_key(key).ok_or_else(|| RowsError::invalid_key(Table::Locations))
-    };
+    let parse = |(key, _): &(Vec<u8>, Vec<u8>)| table::parse_location_key(key).ok_or(InvalidKey(Table::Locations));
     let positions = found.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
-    // Further regions of the last digest may be on the next page, which therefore begins with that digest.
+    // Each digest has one row per region. If the page is full, it may lack some rows of its last digest, so that digest
+    // is left for the next page.
     let last = positions.last().filter(|_| found.len() == OBJECTS_PER_PAGE).map(|(digest, _)| *digest);
     let next = last.and_then(|last| positions.iter().rev().map(|(digest, _)| *digest).find(|digest| *digest != last));
     let mut objects = Vec::new();
@@ -72,12 +76,12 @@ pub fn objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, Row
             continue;
         }
         let Some(stored) = load(rows, Table::Objects, key)? else { continue };
-        let location = BlobLocation::decode(value).map_err(RowsError::new)?;
-        let references = rows.scan(Table::References, &table::references_prefix(&digest), None, REFERENCES_MAX)?;
+        let location = BlobLocation::decode(value)?;
+        let references = rows.scan(Table::References, &table::digest_prefix(&digest), None, REFERENCES_MAX)?;
         let mut repositories = Vec::with_capacity(references.len());
         let mut last_uses = Vec::new();
         for (key, _) in references {
-            let entry = table::entry_of_reference_key(&key).ok_or_else(|| RowsError::invalid_key(Table::References))?;
+            let entry = table::entry_of_reference_key(&key).ok_or(InvalidKey(Table::References))?;
             if query.with_last_use {
                 last_uses.push(last_use(rows, &entry)?);
             }
@@ -88,7 +92,7 @@ pub fn objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, Row
     Ok(ObjectsPage { objects, next })
 }
 
-/// When a repository last used content: at least when it got access to it.
+/// When a repository last used a digest. If no use is recorded, the time when the digest was cached for the repository.
 fn last_use(rows: &dyn Rows, entry: &EntryRef) -> Result<Timestamp, RowsError> {
     let key = table::entry_key(entry);
     let needed = load::<EntryUse>(rows, Table::EntryUses, &key)?.map(|needed| needed.at).filter(|at| at.0 > 0);
@@ -101,7 +105,8 @@ fn last_use(rows: &dyn Rows, entry: &EntryRef) -> Result<Timestamp, RowsError> {
     Ok(load::<ContentAccess>(rows, Table::ContentAccess, &key)?.map(|access| access.created_at).unwrap_or_default())
 }
 
-/// Those of `objects` that no location of the region names.
+/// Returns the keys in `objects` that the metadata does not record as the current stored copy of their digest in the
+/// region.
 pub fn unknown_objects(rows: &dyn Rows, region: &RegionId, objects: &[ObjectKey]) -> Result<Vec<ObjectKey>, RowsError> {
     let mut unknown = Vec::new();
     for object in objects {

@@ -8,7 +8,7 @@ use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::metadata::row::{Counters, LastUse};
 use roadstead_proto::wire::Record as _;
 
-use crate::rows::{Rows, RowsError, load};
+use crate::rows::{InvalidKey, Rows, RowsError, load};
 use crate::table::{self, Table, id_key};
 
 /// Most regions that are listed for one digest.
@@ -26,7 +26,7 @@ pub fn usage(rows: &dyn Rows, entry: &EntryRef) -> Result<Option<Usage>, RowsErr
     load(rows, Table::Usage, &table::entry_key(entry))
 }
 
-/// The live object of a digest in a region.
+/// The location of the stored copy of a digest in a region's object store, if there is one.
 pub(crate) fn location(
     rows: &(impl Rows + ?Sized),
     digest: &Digest,
@@ -35,19 +35,20 @@ pub(crate) fn location(
     load(rows, Table::Locations, &table::location_key(digest, region))
 }
 
-/// The live objects of a digest, ordered by region.
+/// The locations of the stored copies of a digest in all regions, ordered by region.
 pub(crate) fn locations(rows: &dyn Rows, digest: &Digest) -> Result<Vec<(RegionId, BlobLocation)>, RowsError> {
-    let prefix = table::locations_prefix(digest);
+    let prefix = table::digest_prefix(digest);
     let rows = rows.scan(Table::Locations, &prefix, None, REGIONS_MAX)?;
     let parse = |(key, value): (Vec<u8>, Vec<u8>)| {
         let region = table::region_of_location_key(&key, prefix.len());
-        let region = region.ok_or_else(|| RowsError::invalid_key(Table::Locations))?;
-        Ok((region, BlobLocation::decode(&value).map_err(RowsError::new)?))
+        let region = region.ok_or(InvalidKey(Table::Locations))?;
+        Ok((region, BlobLocation::decode(&value)?))
     };
     rows.into_iter().map(parse).collect()
 }
 
-/// Content access of (upstream, repository) to a digest; `None` if it is invalidated.
+/// The record that the upstream has delivered the digest for this repository. `None` if there is none, or if the
+/// upstream's cache has been invalidated since.
 pub(crate) fn content_access(
     rows: &(impl Rows + ?Sized),
     upstream: &Upstream,

@@ -1,4 +1,5 @@
-//! Sums statistics. The node does that, so that answers are small although a query reads up to a million counts.
+//! Sums up statistics for a query. This runs on the node, so that the response is small although a query reads up to a
+//! million counts.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -15,7 +16,7 @@ use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record as _;
 
 use crate::records::statistics::unpack;
-use crate::rows::{Rows, RowsError, load};
+use crate::rows::{InvalidKey, Rows, RowsError, load};
 use crate::table::{self, Labels, Table, id_key};
 
 /// Runs the query. The newest day is read first, so that a limit cuts off the oldest counts.
@@ -26,7 +27,7 @@ pub fn statistics(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Statistics
     let offset = usize::try_from(query.offset).unwrap_or(usize::MAX);
     let end = offset.saturating_add(usize::try_from(query.limit.min(limits::STATISTICS_SUMS_MAX)).unwrap_or_default());
     let scan_max = if query.series().has_half_hours() { limits::SERIES_SCAN_MAX } else { limits::IMAGE_SCAN_MAX };
-    // Days outside this range have no rows.
+    // The scan is limited to the days that can have statistics: from the start of the retention time until tomorrow.
     let today = Day::of(super::single::counters(rows)?.now);
     let last = sums.span.end().day().min(today.after(1));
     let first = sums.span.start().day().max(last.before(limits::STATISTICS_KEPT_DAYS + 1));
@@ -50,7 +51,9 @@ pub fn statistics(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Statistics
     Ok(page)
 }
 
-/// The start of the labels of all rows that the query can select: the group and the registry, as far as they are known.
+/// The part of a statistics row's key that narrows the scan to one owner: the group's id, then the virtual registry's
+/// id if the query names a registry. Empty if no group is known from the query or its registry. In the key, these ids
+/// follow the day and the kind of statistic.
 fn owner_prefix(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Vec<u8>, RowsError> {
     let registry: Option<Registry> = load(rows, Table::Registries, &id_key(query.registry()))?;
     let group = query.group.or(registry.map(|registry| registry.group.0));
@@ -59,7 +62,8 @@ fn owner_prefix(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Vec<u8>, Row
 
 struct Sum {
     start: HalfHour,
-    /// Encoded as in a key. Most labels repeat on every day, so only the sums that are returned get strings.
+    /// The labels of this sum (group, repository, tag and so on), encoded as in a row key. They are decoded only for
+    /// the sums that are returned, because most labels repeat on every day.
     labels: Vec<u8>,
     counts: Counts,
 }
@@ -87,18 +91,19 @@ struct Sums<'a> {
     query: &'a StatisticsQuery,
     image: Option<ImageFilter>,
     span: RangeInclusive<HalfHour>,
-    /// The length of a period, in half hours.
+    /// The time span that one sum covers, in half hours.
     period: u8,
-    /// By encoded labels: the periods of the day that is being read, or the one period of a total.
+    /// The sums that are still being added to, keyed by encoded labels. Each value has one sum for each period of the
+    /// day that is being read, or a single one for a total.
     open: HashMap<Vec<u8>, Vec<Counts>>,
-    /// In the order of the answer.
+    /// The finished sums, in the order of the response.
     closed: Vec<Sum>,
-    /// Rows and half hours that were read.
+    /// The number of rows and half-hour counts that the query has read so far. It stops at a limit.
     scanned: usize,
 }
 
 impl<'a> Sums<'a> {
-    /// `None` if the query can select nothing.
+    /// Starts the sums for a query. Returns `None` if its time range is empty or its image filter is invalid.
     fn new(query: &'a StatisticsQuery) -> Option<Self> {
         let last = query.to.checked_sub(1).filter(|last| *last >= query.from)?;
         Some(Self {
@@ -134,18 +139,20 @@ impl<'a> Sums<'a> {
         self.scanned += stored.len();
         let mut whole_days = Vec::new();
         for (key, value) in &stored {
-            let labels = Labels::parse(&key[prefix.len()..]).ok_or_else(|| RowsError::invalid_key(table))?;
+            let labels = Labels::parse(&key[prefix.len()..]).ok_or(InvalidKey(table))?;
             if table == Table::StatisticsByDay {
-                whole_days.push((labels, Counts::decode(value).map_err(RowsError::new)?));
+                whole_days.push((labels, Counts::decode(value)?));
             } else if self.selects(&labels) {
-                let mut half_hours = unpack(&HalfHourCounts::decode(value).map_err(RowsError::new)?)?;
+                let mut half_hours = unpack(&HalfHourCounts::decode(value)?)?;
                 self.scanned += half_hours.len();
                 half_hours.retain(|(index, _)| self.span.contains(&HalfHour::in_day(day, *index)));
                 self.add(labels, &half_hours);
             }
         }
         let is_same_account = |one: &Labels<'_>, other: &Labels<'_>| Labels { tag: other.tag, ..*one } == *other;
-        whole_days.chunk_by_mut(|one, other| is_same_account(&one.0, &other.0)).for_each(attribute_to_tags);
+        for of_account in whole_days.chunk_by_mut(|one, other| is_same_account(&one.0, &other.0)) {
+            attribute_to_tags(of_account);
+        }
         for (labels, counts) in whole_days {
             if self.selects(&labels) {
                 self.add(labels, &[(0, counts)]);
@@ -185,12 +192,13 @@ impl<'a> Sums<'a> {
         }
     }
 
-    /// Moves the open periods to the answer. The first of them begins at `first`.
+    /// Finishes the running sums in `open`, and appends them to `closed` in the order of the response. `first` is the
+    /// start of the earliest time span that they cover.
     fn close(&mut self, first: HalfHour) {
         let mut sums = Vec::new();
         for (labels, periods) in std::mem::take(&mut self.open) {
             for (start, counts) in (first.0..).step_by(self.period.into()).map(HalfHour).zip(periods) {
-                if !counts.is_zero() && (counts.has_faults() || !self.query.only_faults) {
+                if !counts.is_zero() {
                     sums.push(Sum { start, labels: labels.clone(), counts });
                 }
             }
@@ -198,14 +206,14 @@ impl<'a> Sums<'a> {
         let rank = |Sum { start, counts, .. }: &Sum| {
             Reverse((*start, self.query.most_pulled_first.then_some((counts.pulls, counts.served_bytes))))
         };
-        // The labels break ties, so that pages are consistent with each other.
+        // Sums of equal rank are ordered by their labels, so that the order is the same for every page of the result.
         sums.sort_unstable_by(|one, other| (rank(one), &one.labels).cmp(&(rank(other), &other.labels)));
         self.closed.append(&mut sums);
     }
 }
 
-/// Moves pulls by digest to the tags that the account has looked up without a pull. `rows` are those of one account in one
-/// repository on one day, the row without a tag first.
+/// Attributes pulls by digest to tags. A tag qualifies if the account has resolved it more often than it has pulled it.
+/// `rows` are the counts of one account in one repository on one day, the row without a tag first.
 ///
 /// A client resolves a tag, and then downloads the manifest by its digest. If a load balancer sends these requests to different
 /// gateways, one counts a lookup and the other a pull without a tag. Several such tags get equal shares, up to their lookups.

@@ -1,4 +1,4 @@
-//! Statistics and stories, each within a fixed space.
+//! Usage statistics, and stories (the recorded steps of failed or slow requests). The space of both is limited.
 
 pub(crate) mod statistics;
 pub(crate) mod stories;

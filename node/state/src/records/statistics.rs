@@ -3,8 +3,9 @@
 //! Both tables have one row for each day and set of labels. A row of `Table::StatisticsByHalfHour` has the half hours of its day
 //! inside, because a row for each half hour would make a query about 40 days read 48 times as many rows.
 //!
-//! Clients choose the labels, so each series has a limited number of rows a day. A group may have at most as many of them as are
-//! still free. A single group therefore gets at most half, and the more groups there are, the more equal their shares.
+//! Clients choose the labels, such as repository names, so each kind of statistic (series) has a limited number of rows
+//! a day. A group may use at most as many rows as are still free. A single group therefore gets at most half, and the
+//! more groups there are, the more equal their shares.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,8 @@ use crate::rows::{RowsError, load, store};
 use crate::table::{self, Labels, Table, id_key};
 use crate::{ApplyError, Context};
 
-/// Ignores the counts of deleted registries, and of series that this version does not know.
+/// Adds the counts that a gateway has reported to the statistics. Ignores counts of deleted virtual registries, and
+/// kinds of statistics that this version does not know.
 pub(crate) fn record(context: &mut Context<'_>, rows: &[StatisticsRow]) -> Result<Outcome, ApplyError> {
     let now = context.counters.now;
     for row in rows {
@@ -27,7 +29,8 @@ pub(crate) fn record(context: &mut Context<'_>, rows: &[StatisticsRow]) -> Resul
         let (Some(registry), Ok(series)) = (registry, Series::try_from(row.series)) else { continue };
         let mut half_hour = HalfHour::of(Timestamp(row.start));
         let mut counts = row.counts();
-        // The clock of a gateway may be a little ahead. Rows of a day far in the future would outlive all others.
+        // The clock of a gateway may be a little ahead, so tomorrow is accepted. Counts for a later day are moved to
+        // now, because their rows would outlive the retention time.
         if half_hour.day() > Day::of(now).after(1) {
             half_hour = HalfHour::of(now);
             counts.last_pulled_at = counts.last_pulled_at.min(now.0);
@@ -52,8 +55,9 @@ pub(crate) fn record(context: &mut Context<'_>, rows: &[StatisticsRow]) -> Resul
     Ok(Outcome::Done)
 }
 
-/// The key of the row with these labels, if it exists or may be added. Otherwise the key of an overflow row, which has only labels
-/// whose number the configuration limits.
+/// The key of the statistics row with these labels, if that row exists or the daily limit allows another row. Otherwise
+/// the key of a catch-all row. Its only labels are the ids of group, registry and upstream, so clients cannot create
+/// more such rows.
 fn key_within_limit(
     context: &mut Context<'_>,
     day: Day,

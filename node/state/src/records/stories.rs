@@ -1,26 +1,28 @@
-//! Stores stories within a fixed space, and searches them.
+//! Stores and searches stories: the recorded steps of requests that failed, were slow or met a fault.
 //!
-//! The stories of one group, cause and outcome are a *series*. If space is short, the series that takes most loses its oldest story.
-//! So a client that asks for absent tags without end pushes out only other such stories of its own group. Clients
-//! without a token have series and a space of their own.
+//! Their space is limited. The stories of one group, cause and outcome are a *series*. If space is short, the largest
+//! series loses its oldest story. So a client that requests absent tags without end displaces only other such stories
+//! of its own group. Clients without a token have series and a space of their own.
 
 use std::collections::BTreeMap;
 
 use memchr::memmem::Finder;
+use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::records::story::search::{CAUSES_COUNTED_FOR, FoundStories, StoryQuery};
+use roadstead_proto::records::story::search::{FoundStories, StoryQuery};
 use roadstead_proto::records::story::{STORIES_BYTES_MAX, Story, StorySpace};
 use roadstead_proto::time::{CLOCK_TOLERANCE, Timestamp};
 use roadstead_proto::wire::Record;
 
-use crate::rows::{Rows, RowsError, load, store};
+use crate::rows::{InvalidKey, Rows, RowsError, load, pages, store};
 use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
 
-/// Rows that a search holds in memory.
+/// How many records of failed or slow requests (stories) a search reads into memory at a time.
 const SEARCHED_AT_ONCE: usize = 1000;
 
-/// The key of `Table::StorySpace`, and the prefix of the keys of its stories.
+/// The common key prefix of similar records of failed or slow requests (stories): those with the same group, cause, use
+/// of a token and outcome. It is also the key under which `Table::StorySpace` tracks their total size.
 fn series_key(story: &Story) -> Vec<u8> {
     let group = id_key(story.group.map_or(0, |group| group.0));
     [&group, story.cause.name().as_bytes(), &[0, story.has_token().into(), story.has_failed.into()]].concat()
@@ -42,10 +44,11 @@ pub(crate) fn record(context: &mut Context<'_>, stories: &[Story]) -> Result<Out
     let now = context.counters.now;
     let mut spaces = BTreeMap::new();
     for (series, space) in context.rows.scan(Table::StorySpace, &[], None, usize::MAX)? {
-        spaces.insert(series, StorySpace::decode(&space).map_err(RowsError::new)?.bytes);
+        spaces.insert(series, StorySpace::decode(&space)?.bytes);
     }
     for story in stories {
-        // A story from a clock that is ahead would stay the newest of every search.
+        // A time in the future comes from a wrong clock, and is replaced by the current time. Otherwise this record of
+        // a request would stay the newest result of every search.
         let at = if story.at.since(now) > CLOCK_TOLERANCE { now } else { story.at };
         let story = Story { at, ..story.clone() };
         let key = story_key(&story);
@@ -69,27 +72,29 @@ fn make_room(context: &mut Context<'_>, mut spaces: BTreeMap<Vec<u8>, u64>) -> R
         && let Some((series, bytes)) = spaces.iter_mut().max_by_key(|(_, bytes)| **bytes)
     {
         let oldest = context.rows.scan(Table::Stories, series, None, 1)?.pop();
-        let (key, value) = oldest.ok_or_else(|| RowsError::invalid_key(Table::StorySpace))?;
+        let (key, value) = oldest.ok_or(InvalidKey(Table::StorySpace))?;
         *bytes = remove(context, series, &key, &value)?;
     }
     Ok(())
 }
 
-/// Removes a story if `is_obsolete` says so. Returns whether it did.
+/// Removes the record of a failed or slow request (a story) if `is_obsolete` returns `true` for it. Returns whether it
+/// was removed.
 pub(crate) fn remove_if(
     context: &mut Context<'_>,
     key: &[u8],
     value: &[u8],
     is_obsolete: impl FnOnce(&Story) -> bool,
 ) -> Result<bool, RowsError> {
-    let story = Story::decode(value).map_err(RowsError::new)?;
+    let story = Story::decode(value)?;
     if !is_obsolete(&story) {
         return Ok(false);
     }
     remove(context, &series_key(&story), key, value).map(|_| true)
 }
 
-/// Returns the space that the rest of the series takes.
+/// Removes the record of a failed or slow request (a story). Returns the total size of the remaining records with the
+/// key prefix `series`.
 fn remove(context: &mut Context<'_>, series: &[u8], key: &[u8], value: &[u8]) -> Result<u64, RowsError> {
     context.rows.delete(Table::Stories, key)?;
     let space: StorySpace = load(context.rows, Table::StorySpace, series)?.unwrap_or_default();
@@ -116,34 +121,32 @@ pub(crate) fn search(rows: &dyn Rows, query: &StoryQuery) -> Result<FoundStories
 
 struct StorySearch<'a> {
     query: &'a StoryQuery,
-    /// Those of the terms. An encoded story contains its texts unchanged.
+    /// Substring searchers for the words of the query. They can run on records that are still encoded, because the
+    /// encoding leaves texts unchanged.
     words: Vec<Finder<'static>>,
     found: FoundStories,
 }
 
 impl StorySearch<'_> {
     fn read_series(&mut self, rows: &dyn Rows, series: &[u8]) -> Result<(), RowsError> {
-        let mut after = self.query.last_failures_since.map(|since| [series, &id_key(since.0)].concat());
-        loop {
-            let mut chunk = rows.scan(Table::Stories, series, after.as_deref(), SEARCHED_AT_ONCE)?;
+        let after = self.query.last_failures_since.map(|since| [series, &id_key(since.0)].concat());
+        for page in pages(rows, Table::Stories, series, after, SEARCHED_AT_ONCE) {
             let mut stories = Vec::new();
-            for (key, value) in &chunk {
-                let at = key[series.len()..].first_chunk().ok_or_else(|| RowsError::invalid_key(Table::Stories))?;
+            for (key, value) in &page? {
+                let at = key[series.len()..].first_chunk().ok_or(InvalidKey(Table::Stories))?;
                 if self.may_need(series, Timestamp(u64::from_be_bytes(*at)), value) {
-                    stories.push(Story::decode(value).map_err(RowsError::new)?);
+                    stories.push(Story::decode(value)?);
                 }
             }
             self.found.search(self.query, stories);
-            if chunk.len() < SEARCHED_AT_ONCE {
-                return Ok(());
-            }
-            after = chunk.pop().map(|(key, _)| key);
         }
+        Ok(())
     }
 
-    /// Whether a story may change the result. Decoding all of them would take most of the time of a search.
+    /// Whether an encoded record of a request (a story) may affect the search result, and so has to be decoded.
+    /// Decoding all records would take most of the time of a search.
     fn may_need(&self, series: &[u8], at: Timestamp, encoded: &[u8]) -> bool {
-        if self.query.now.since(at) < CAUSES_COUNTED_FOR {
+        if self.query.now.since(at) < limits::RECENT_FAILURE_AGE {
             return true;
         }
         if self.query.terms.is_specific() {

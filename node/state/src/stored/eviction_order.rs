@@ -1,39 +1,46 @@
 //! In which order the objects of a region are evicted, and the part of the store that each group may take.
 //!
-//! The groups divide the store. What one of them leaves over, the others may take. An object counts for the group that pulled it
-//! first. If space is needed, the objects go in the order of their last use, except that these stay:
+//! The groups (tenants) have equal parts of the store, and may also take what the others leave unused. An object is
+//! charged to the group that pulled it first. If space is needed, objects are evicted in the order of their last use,
+//! except for these:
 //!
-//! - what was used within [`KEPT`], while its group takes no more than its part;
+//! - what was used within [`EVICTION_GRACE`], while its group takes no more than its part;
 //! - protected images, while their group takes no more than its part, or is the only one.
 //!
-//! Prefetched layers that no client has read go before all others, as far as they take more than a tenth of the store. The groups divide
-//! this room too.
+//! Prefetched layers that no client has read are evicted first, as far as they take more than a tenth of the store.
+//! That tenth is divided among the groups in the same way.
+//!
+//! The age limit of a group evicts its objects in the same order. It spares protected images, and what another group has used and
+//! would keep for longer.
 //!
 //! Invariants: each live object has one row in [`Table::EvictionOrder`]; [`Table::GroupUsage`] is the sum of a group's objects.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use roadstead_proto::cache::object::{EvictObjects, EvictionPosition, GroupUsage, StoredObject};
+use roadstead_proto::configuration::cleanup_policy::CleanupPolicy;
 use roadstead_proto::configuration::registry::{GroupId, RegionId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
 
-use crate::rows::{RowsError, load, store};
-use crate::table::{self, Table};
+use crate::rows::{InvalidKey, load, load_all, store};
+use crate::table::{self, QueueKind, Table};
 use crate::{ApplyError, Context};
 
-/// How long a group keeps what it does not use, if others need the space. Otherwise, the images of past projects would take most of a
-/// store with many groups.
-const KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
-/// The part of the store that prefetched layers may take before a client reads them, here a tenth: clients request them within seconds,
-/// also while the store is full.
+/// How long an unused object is safe from eviction while its group stays within its share of the store. Without this
+/// limit, the images of past projects would take most of a store with many groups.
+const EVICTION_GRACE: Duration = Duration::from_hours(7 * 24);
+/// Prefetched layers that no client has read yet may take a tenth of the store before they are evicted first. They need
+/// some room even in a full store, because clients usually request them within seconds.
 const UNREAD_DIVISOR: u64 = 10;
-/// Objects of a group that are read together. Of most groups, only the first one is needed.
+/// Number of objects of a group that are read in one scan. The first scan reads only one, because most groups lose no
+/// object in an eviction step.
 const PAGE: usize = 100;
 
-/// Changes the place of an object in the order, and the space that its group takes. `None` if it was not or is no longer stored.
+/// Updates the position of an object in the eviction order, and the space that its group takes. `before` is `None` for
+/// a new object, and `after` is `None` for a removed one.
 pub(super) fn replace(
     context: &mut Context<'_>,
     region: &RegionId,
@@ -43,7 +50,7 @@ pub(super) fn replace(
 ) -> Result<(), ApplyError> {
     let part = |object: &StoredObject| (object.group, object.is_unread);
     let place = |object: &StoredObject| {
-        let queue = table::group_queue(region, object.group, object.is_unread);
+        let queue = table::group_queue(region, object.group, QueueKind::of(object));
         table::eviction_key(&queue, object.position(), object.kind, digest)
     };
     if let Some(key) = before.map(place) {
@@ -76,13 +83,14 @@ pub(super) fn usage(context: &Context<'_>, region: &RegionId, group: GroupId) ->
 fn all_usage(context: &Context<'_>, region: &RegionId) -> Result<Vec<(GroupId, GroupUsage)>, ApplyError> {
     let rows = context.rows.scan(Table::GroupUsage, &table::region_key(region), None, usize::MAX)?;
     let parse = |(key, value): &(Vec<u8>, Vec<u8>)| {
-        let group = table::group_of_usage_key(key).ok_or_else(|| RowsError::invalid_key(Table::GroupUsage))?;
-        Ok((group, GroupUsage::decode(value).map_err(RowsError::new)?))
+        let group = table::group_of_usage_key(key).ok_or(InvalidKey(Table::GroupUsage))?;
+        Ok((group, GroupUsage::decode(value)?))
     };
     rows.iter().map(parse).collect()
 }
 
-/// The most that each may take, so that all together take at most `total`: what some leave over is divided among the others.
+/// The max-min fair share of `total` for groups that use `taken` bytes each: what small groups leave unused is divided
+/// equally among the others. Returns `u64::MAX` if everything fits.
 fn part_of(total: u64, mut taken: Vec<u64>) -> u64 {
     taken.sort_unstable();
     let mut left = total;
@@ -96,11 +104,11 @@ fn part_of(total: u64, mut taken: Vec<u64>) -> u64 {
     u64::MAX
 }
 
-/// Objects that an earlier eviction found protected, at most `limit`.
+/// The digests of at most `limit` objects that an earlier eviction has marked as part of a protected image.
 pub(super) fn protected(context: &Context<'_>, region: &RegionId, limit: usize) -> Result<Vec<Digest>, ApplyError> {
     let mut found = Vec::new();
     for (group, _) in all_usage(context, region)? {
-        let prefix = table::group_queue(region, group, false);
+        let prefix = table::group_queue(region, group, QueueKind::Regular);
         let after = table::eviction_position(&prefix, EvictionPosition::FIRST_PROTECTED);
         for (key, _) in context.rows.scan(Table::EvictionOrder, &prefix, Some(&after), limit - found.len())? {
             found.push(parse(&key[prefix.len()..])?.1);
@@ -109,15 +117,16 @@ pub(super) fn protected(context: &Context<'_>, region: &RegionId, limit: usize) 
     Ok(found)
 }
 
-fn parse(key: &[u8]) -> Result<(EvictionPosition, Digest), RowsError> {
-    table::parse_eviction_key(key).ok_or_else(|| RowsError::invalid_key(Table::EvictionOrder))
+fn parse(key: &[u8]) -> Result<(EvictionPosition, Digest), InvalidKey> {
+    table::parse_eviction_key(key).ok_or(InvalidKey(Table::EvictionOrder))
 }
 
-/// The objects of one group that no client has read, or its other ones, in the order of their last use.
+/// A cursor over objects of one group, least recently used first. Each group has two queues: one for prefetched objects
+/// that no client has read, and one for all others.
 struct Queue {
     group: GroupId,
     prefix: Vec<u8>,
-    /// The next keys, without the prefix.
+    /// The keys that were read ahead from `Table::EvictionOrder` and not consumed yet, without `prefix`.
     keys: VecDeque<Vec<u8>>,
     /// The last key that was read.
     after: Option<Vec<u8>>,
@@ -125,8 +134,8 @@ struct Queue {
 }
 
 impl Queue {
-    fn new(region: &RegionId, group: GroupId, is_unread: bool) -> Self {
-        let prefix = table::group_queue(region, group, is_unread);
+    fn new(region: &RegionId, group: GroupId, kind: QueueKind) -> Self {
+        let prefix = table::group_queue(region, group, kind);
         Self { group, prefix, keys: VecDeque::new(), after: None, is_read: false }
     }
 
@@ -142,71 +151,126 @@ impl Queue {
     }
 }
 
-/// The objects that one step of an eviction may remove, one after the other.
+/// What an eviction is for.
+pub(super) enum Goal {
+    /// Frees space until the stored objects take at most `live_bytes`. `part` is the fair share of each group (tenant),
+    /// in bytes.
+    Space {
+        live_bytes: u64,
+        part: u64,
+        /// Each group's allowance, in bytes, for prefetched objects that no client has read. If a group exceeds it,
+        /// these objects are evicted first.
+        unread_part: u64,
+        /// If a group takes more than this many bytes, even its protected images are evicted.
+        protected_part: u64,
+        /// Objects that were used after this time are not evicted, as long as their group stays within its fair share
+        /// of the store.
+        kept_since: Timestamp,
+    },
+    /// Evicts the objects that were last used before `unused_since`.
+    Age {
+        unused_since: Timestamp,
+        /// The cut-off time of each group that has an age limit. The group keeps no object that was last used before
+        /// it.
+        limits: BTreeMap<GroupId, Timestamp>,
+    },
+}
+
+/// Yields the objects that one batch of an eviction may remove, in the order in which they are evicted.
 pub(super) struct EvictionOrder {
-    pub(crate) region: RegionId,
+    pub(super) region: RegionId,
+    pub(super) goal: Goal,
     unread: Vec<Queue>,
     all: Vec<Queue>,
-    /// Most unread bytes of a group before they go first.
-    unread_part: u64,
-    /// What each group may take.
-    part: u64,
-    /// What each group may take before its protected images go.
-    protected_part: u64,
-    /// What was used later than this stays, if its group takes no more than its part.
-    pub(super) kept_since: Timestamp,
-    /// Most objects that are left to examine.
+    /// How many more objects this batch of the eviction may examine.
     left: usize,
 }
 
 impl EvictionOrder {
-    /// The order for the next `step` objects.
-    pub(crate) fn new(context: &Context<'_>, eviction: &EvictObjects, step: usize) -> Result<Self, ApplyError> {
-        let region = &eviction.region;
-        let usage = all_usage(context, &eviction.region)?;
-        let queues = |is_unread| usage.iter().map(move |(group, _)| Queue::new(region, *group, is_unread));
+    /// The eviction order for freeing space in a store that is too full. It yields at most `step` objects.
+    pub(super) fn for_space(context: &Context<'_>, eviction: &EvictObjects, step: usize) -> Result<Self, ApplyError> {
+        let EvictObjects { ref region, live_bytes, divided_bytes, .. } = *eviction;
+        let usage = all_usage(context, region)?;
+        let queues = |kind| usage.iter().map(move |(group, _)| Queue::new(region, *group, kind));
         let part = |total, taken: fn(&GroupUsage) -> u64| {
             part_of(total, usage.iter().map(|(_, usage)| taken(usage)).collect())
         };
-        Ok(Self {
-            region: region.clone(),
-            all: queues(true).chain(queues(false)).collect(),
-            unread: queues(true).collect(),
-            unread_part: part(eviction.live_bytes / UNREAD_DIVISOR, |usage| usage.unread_bytes),
-            part: part(eviction.live_bytes, |usage| usage.bytes),
-            protected_part: if usage.len() > 1 { part(eviction.divided_bytes, |usage| usage.bytes) } else { u64::MAX },
-            kept_since: context.counters.now.before(KEPT),
-            left: step,
+        let goal = Goal::Space {
+            live_bytes,
+            part: part(live_bytes, |usage| usage.bytes),
+            unread_part: part(live_bytes / UNREAD_DIVISOR, |usage| usage.unread_bytes),
+            protected_part: if usage.len() > 1 { part(divided_bytes, |usage| usage.bytes) } else { u64::MAX },
+            kept_since: context.counters.now.before(EVICTION_GRACE),
+        };
+        let all = queues(QueueKind::Unread).chain(queues(QueueKind::Regular)).collect();
+        Ok(Self { region: region.clone(), goal, all, unread: queues(QueueKind::Unread).collect(), left: step })
+    }
+
+    /// The eviction order for the age limit of a group. It yields at most `step` of the group's objects that were last
+    /// used before `unused_since`.
+    pub(super) fn for_age(
+        context: &Context<'_>,
+        region: &RegionId,
+        group: GroupId,
+        unused_since: Timestamp,
+        now: Timestamp,
+        step: usize,
+    ) -> Result<Self, ApplyError> {
+        let policies: Vec<CleanupPolicy> = load_all(context.rows, Table::CleanupPolicies, &[])?;
+        let limits = policies.iter().filter_map(|policy| Some((policy.group, policy.unused_since(now)?))).collect();
+        let all = vec![Queue::new(region, group, QueueKind::Unread), Queue::new(region, group, QueueKind::Regular)];
+        let goal = Goal::Age { unused_since, limits };
+        Ok(Self { region: region.clone(), goal, all, unread: Vec::new(), left: step })
+    }
+
+    /// The next object to evict, and its position in the eviction order. The object may already have been removed
+    /// together with an image that was evicted earlier.
+    pub(super) fn next(&mut self, context: &Context<'_>) -> Result<Option<(EvictionPosition, Digest)>, ApplyError> {
+        let Self { region, goal, unread, all, left } = self;
+        *left = left.saturating_sub(1);
+        match *goal {
+            Goal::Age { unused_since, .. } => {
+                next_of(all, context, region, |_, position| position < EvictionPosition::used_at(unused_since))
+            }
+            Goal::Space { part, unread_part, protected_part, kept_since, .. } => {
+                if let Some(next) = next_of(unread, context, region, |usage, _| usage.unread_bytes > unread_part)? {
+                    return Ok(Some(next));
+                }
+                next_of(all, context, region, |usage, position| match position.last_used() {
+                    Some(last_used) => last_used < kept_since || usage.bytes > part,
+                    None => usage.bytes > protected_part,
+                })
+            }
+        }
+    }
+
+    /// Whether the object would escape this eviction if it were assigned to `group` instead of its current group
+    /// (tenant).
+    pub(super) fn would_keep(
+        &self,
+        context: &Context<'_>,
+        group: GroupId,
+        object: &StoredObject,
+    ) -> Result<bool, ApplyError> {
+        Ok(match &self.goal {
+            Goal::Age { limits, .. } => limits.get(&group).is_none_or(|since| object.last_used >= *since),
+            // A prefetched object that no client has read is never moved to another group, because two groups could
+            // pass it back and forth for ever.
+            Goal::Space { part, kept_since, .. } => {
+                !object.is_unread
+                    && object.position() >= EvictionPosition::used_at(*kept_since)
+                    && usage(context, &self.region, group)?.bytes.saturating_add(object.size) <= *part
+            }
         })
     }
 
-    /// The next object and its position. An earlier one may have taken it along.
-    pub(crate) fn next(&mut self, context: &Context<'_>) -> Result<Option<(EvictionPosition, Digest)>, ApplyError> {
-        let Self { region, unread, all, unread_part, part, protected_part, kept_since, left } = self;
-        let is_excess = |usage: GroupUsage, _| usage.unread_bytes > *unread_part;
-        let mut next = next_of(unread, context, region, is_excess)?;
-        if next.is_none() {
-            next = next_of(all, context, region, |usage, position| match position.last_used() {
-                Some(last_used) => last_used < *kept_since || usage.bytes > *part,
-                None => usage.bytes > *protected_part,
-            })?;
-        }
-        *left = left.saturating_sub(1);
-        Ok(next)
-    }
-
-    /// Whether a group has room in its part for an object of this size.
-    pub(super) fn has_room(&self, context: &Context<'_>, group: GroupId, size: u64) -> Result<bool, ApplyError> {
-        Ok(usage(context, &self.region, group)?.bytes.saturating_add(size) <= self.part)
-    }
-
-    /// Whether this step has examined all objects that it may.
+    /// Whether this batch of the eviction has reached its limit of examined objects.
     pub(super) fn is_over(&self) -> bool {
         self.left == 0
     }
 }
 
-/// Takes the first object of all queues that may be evicted.
+/// Takes the least recently used object that `may_evict` accepts from the heads of all queues.
 fn next_of(
     queues: &mut Vec<Queue>,
     context: &Context<'_>,
@@ -225,7 +289,7 @@ fn next_of(
         let Some((index, key)) = first else { return Ok(None) };
         let queue = &mut queues[index];
         let (position, digest) = parse(&key)?;
-        // It was deleted with its image, or counts for another group by now.
+        // The buffered key is outdated: the object was removed with its image, or is charged to another group by now.
         if context.rows.get(Table::EvictionOrder, &[&*queue.prefix, &*key].concat())?.is_none() {
             queue.keys.pop_front();
             continue;
@@ -234,7 +298,7 @@ fn next_of(
             queue.keys.pop_front();
             return Ok(Some((position, digest)));
         }
-        // Nor may the later ones of this queue.
+        // This object may not be evicted, so neither may the more recently used ones behind it in the queue.
         queues.swap_remove(index);
     }
 }

@@ -1,4 +1,5 @@
-//! Stored objects: which are live, which are retired, and the space that they take.
+//! Tracks the objects in each region's store and the space that they take. An object is either in use (live) or awaits
+//! deletion (retired).
 //!
 //! An object is live while [`Table::Locations`] names it. It is retired when the last repository loses access to its digest, when
 //! another object replaces it, when it is evicted, or when its record comes too late. Gateways delete retired objects.
@@ -25,13 +26,16 @@ use crate::rows::{load, store};
 use crate::table::{self, Table};
 use crate::{ApplyError, Context, read};
 
-/// A blob keeps its position in the eviction order for downloads within this time, which saves three writes for each.
-const DOWNLOAD_PRECISION: Duration = Duration::from_secs(60);
-/// A use of an image is recorded again after this part of the time until unused images are evicted. Otherwise, images in use would be
-/// evicted too.
+/// A download updates the last use of a blob, and with it the eviction order, only if the recorded time is at least
+/// this old. For a popular blob, that saves three row writes on most downloads.
+const DOWNLOAD_PRECISION: Duration = Duration::from_mins(1);
+/// How often the use of a popular image is recorded during the time that an unused image survives in the store. If uses
+/// were recorded too rarely, images in use would look unused, and be evicted.
 const USES_UNTIL_EVICTION: u32 = 16;
 
-/// Makes a delivered object the live one of its region, unless the region has another. The other one of the two is retired.
+/// Records a downloaded object as the stored copy of its digest in its region. If the region already has a copy, the
+/// new object is marked for deletion instead, unless it replaces a missing or damaged one. Returns the location of the
+/// copy to use.
 pub(crate) fn record(
     context: &mut Context<'_>,
     fetched: &FetchedContent,
@@ -48,7 +52,8 @@ pub(crate) fn record(
             return Ok(live);
         }
         Some(replaced) => {
-            // A repair may go through the registry of another group.
+            // The new object replaces a damaged one, and another group (tenant) may have downloaded it. It still counts
+            // towards the storage share of the group that had the damaged one.
             group = stored(context, region, &object.digest)?.map_or(group, |object| object.group);
             retire_live(context, region, &replaced)?;
         }
@@ -69,7 +74,8 @@ pub(crate) fn record(
     Ok(location)
 }
 
-/// Retires an object that no location names, such as one whose record came too late.
+/// Marks an object for deletion from the store, unless it is the current copy of its digest. For example, this discards
+/// a download that completed after its cache entry was deleted.
 pub(crate) fn retire_unless_live(
     context: &mut Context<'_>,
     region: &RegionId,
@@ -103,7 +109,7 @@ pub(super) fn stored(
     Ok(load(context.rows, Table::Objects, &table::location_key(digest, region))?)
 }
 
-/// Removes the location of a live object and retires it.
+/// Removes the location of an object that is in use, and marks the object for deletion by a gateway.
 pub(super) fn retire_live(context: &mut Context<'_>, region: &RegionId, live: &BlobLocation) -> Result<(), ApplyError> {
     let digest = &live.key.digest;
     let key = table::location_key(digest, region);
@@ -133,7 +139,7 @@ fn retire(context: &mut Context<'_>, region: &RegionId, object: ObjectKey, size:
     })
 }
 
-/// Lets an object count for another group.
+/// Moves a stored object to another group (tenant), so that its size counts towards that group's share of the store.
 pub(super) fn change_group(
     context: &mut Context<'_>,
     region: &RegionId,
@@ -144,7 +150,8 @@ pub(super) fn change_group(
     replace(context, region, digest, object, StoredObject { group, ..object })
 }
 
-/// How long a recorded use of an image counts until the next one is recorded: less if unused images are evicted soon.
+/// The minimum time between two recorded uses of an image. It is shorter in a store that evicts unused images after a
+/// short time.
 pub(crate) fn use_interval(context: &Context<'_>, region: &RegionId) -> Result<Duration, ApplyError> {
     let Some(until) = usage(context, region)?.evicted_until else { return Ok(limits::LAST_USED_INTERVAL) };
     let kept = context.counters.now.since(until);
@@ -173,8 +180,8 @@ pub(crate) fn record_use(
     }
 }
 
-/// Records that a blob was downloaded, or that a warm-up needs it. Manifests are used together with their content, by
-/// [`crate::cache::last_used`].
+/// Records that a client has downloaded a blob, or that a warm-up (a download in advance) needs it. Does nothing for a
+/// manifest: [`crate::cache::last_used`] records its use together with that of its layers.
 pub(crate) fn record_download(
     context: &mut Context<'_>,
     region: &RegionId,
@@ -209,19 +216,21 @@ fn moved_to(object: StoredObject, last_used: Timestamp) -> StoredObject {
     StoredObject { last_used, protected_position, ..object }
 }
 
-/// Moves an object that an eviction found protected behind all others in the eviction order.
+/// Marks an object as part of a protected image, which moves it behind all unprotected objects in the eviction order.
 pub(super) fn protect(
     context: &mut Context<'_>,
     region: &RegionId,
     digest: &Digest,
     object: StoredObject,
 ) -> Result<(), ApplyError> {
-    // The others of the group come first, also those that a client has read.
+    // `is_unread` marks prefetched objects that no client has read, which are evicted first. It is cleared, because a
+    // protected object must come after all other objects of its group.
     let protected_position = Some(EvictionPosition::protected(object.last_used));
     replace(context, region, digest, object, StoredObject { protected_position, is_unread: false, ..object })
 }
 
-/// Returns protected objects to their places in the eviction order, at most `limit`. Returns their number.
+/// Clears the mark that protects an object from eviction on at most `limit` objects, so that the next eviction checks
+/// them again. Returns their number.
 pub(super) fn forget_protected(
     context: &mut Context<'_>,
     region: &RegionId,
@@ -236,7 +245,8 @@ pub(super) fn forget_protected(
     Ok(protected.len())
 }
 
-/// Records the last use of an evicted object, unless one that was used later has been evicted before.
+/// Advances `evicted_until`, the latest time at which any evicted object was last used. It shows how long unused images
+/// stay in the store.
 pub(super) fn record_evicted(
     context: &mut Context<'_>,
     region: &RegionId,
@@ -260,7 +270,7 @@ fn replace(
     Ok(store(context.rows, Table::Objects, &table::location_key(digest, region), &after)?)
 }
 
-/// Retires objects that no location names.
+/// Marks these objects for deletion, except those that are in use.
 pub(crate) fn retire_objects(
     context: &mut Context<'_>,
     region: &RegionId,
@@ -272,7 +282,7 @@ pub(crate) fn retire_objects(
     Ok(Outcome::Done)
 }
 
-/// Removes retired objects that were deleted from the store.
+/// Removes objects from the list of those that await deletion, after a gateway has deleted them from the store.
 pub(crate) fn forget(
     context: &mut Context<'_>,
     region: &RegionId,

@@ -1,21 +1,22 @@
-//! References: the repositories with access to a digest. With the last one, the objects of the digest are retired.
+//! Tracks which repositories refer to a cached digest. When the last reference is removed, the stored objects of the
+//! digest are marked for deletion.
 
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
-use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::RepositoryName;
 
 use super::objects;
 use crate::cache::last_used;
-use crate::rows::{Rows, RowsError, load};
-use crate::table::{self, Table, id_key};
+use crate::rows::{InvalidKey, Rows, RowsError};
+use crate::table::{self, Table};
 use crate::{ApplyError, Context, read};
 
-/// Most references that are examined to find the group that an object counts for.
+/// The most repositories that are examined to find another group (tenant) that uses a stored object.
 const REFERENCES_EXAMINED: usize = 100;
 
-/// Notes that a repository has access to a digest.
+/// Records that a repository refers to a cached digest, which keeps the digest's stored objects from being deleted as
+/// unreferenced.
 pub(crate) fn add(
     context: &mut Context<'_>,
     upstream: UpstreamId,
@@ -25,7 +26,8 @@ pub(crate) fn add(
     Ok(context.rows.put(Table::References, &table::reference_key(digest, upstream, repository), &[])?)
 }
 
-/// Notes that a repository lost access to a digest. With the last reference, the objects of the digest are retired.
+/// Records that a repository no longer refers to a digest. If that was the last reference, the stored objects of the
+/// digest are marked for deletion.
 pub(crate) fn remove(
     context: &mut Context<'_>,
     upstream: UpstreamId,
@@ -42,7 +44,7 @@ pub(crate) fn remove(
         }
     }
     if read::locations(context.rows, digest)?.is_empty()
-        && let Some(upstream) = load::<Upstream>(context.rows, Table::Upstreams, &id_key(upstream.0))?
+        && let Some(upstream) = read::upstream(context.rows, upstream)?
     {
         let key = table::digest_origin_key(&upstream.settings.url.base(), digest);
         context.rows.delete(Table::DigestOrigins, &key)?;
@@ -50,8 +52,8 @@ pub(crate) fn remove(
     Ok(())
 }
 
-/// Lets an object count for another group that refers to it, if its own does not any longer. `removed` is the upstream of the last
-/// removed reference.
+/// Moves a stored object to the storage share of another group (tenant) that uses it, if its current group no longer
+/// does. `removed` is the upstream whose reference to the object was just removed.
 fn find_group(
     context: &mut Context<'_>,
     region: &RegionId,
@@ -59,7 +61,7 @@ fn find_group(
     removed: UpstreamId,
 ) -> Result<(), ApplyError> {
     let Some(object) = objects::stored(context, region, digest)? else { return Ok(()) };
-    let removed: Option<Upstream> = load(context.rows, Table::Upstreams, &id_key(removed.0))?;
+    let removed = read::upstream(context.rows, removed)?;
     if removed.map(|upstream| upstream.group) != Some(object.group) {
         return Ok(());
     }
@@ -71,18 +73,18 @@ fn find_group(
         }
         other = other.or(groups.first().copied());
     }
-    other.map_or(Ok(()), |group| objects::change_group(context, region, digest, object, group))
+    if let Some(group) = other {
+        objects::change_group(context, region, digest, object, group)?;
+    }
+    Ok(())
 }
 
-/// The entries with access to a digest, at most `limit`.
+/// The cache entries that refer to a digest, one for each upstream and repository. Returns at most `limit`.
 pub(crate) fn of_digest(
     rows: &(impl Rows + ?Sized),
     digest: &Digest,
     limit: usize,
 ) -> Result<Vec<EntryRef>, RowsError> {
-    let rows = rows.scan(Table::References, &table::references_prefix(digest), None, limit)?;
-    let entry = |(key, _): &(Vec<u8>, Vec<u8>)| {
-        table::entry_of_reference_key(key).ok_or_else(|| RowsError::invalid_key(Table::References))
-    };
-    rows.iter().map(entry).collect()
+    let rows = rows.scan(Table::References, &table::digest_prefix(digest), None, limit)?;
+    rows.iter().map(|(key, _)| Ok(table::entry_of_reference_key(key).ok_or(InvalidKey(Table::References))?)).collect()
 }

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use roadstead_proto::cache::entry::{ContentKind, EntryRef, ObjectKey, TagKey};
 use roadstead_proto::cache::lease::{LeaseKey, SessionId};
-use roadstead_proto::cache::object::EvictionPosition;
+use roadstead_proto::cache::object::{EvictionPosition, StoredObject};
 use roadstead_proto::configuration::registry::{GroupId, RegionId, UpstreamId};
 use roadstead_proto::configuration::upstream::Base;
 use roadstead_proto::epoch::{Epoch, FencingToken, Revision};
@@ -67,8 +67,8 @@ pub fn location_key(digest: &Digest, region: &RegionId) -> Vec<u8> {
     Key::default().digest(digest).text(region.as_str()).0
 }
 
-/// The common prefix of all `Table::Locations` keys of a digest.
-pub fn locations_prefix(digest: &Digest) -> Vec<u8> {
+/// The common prefix of all keys of a digest in `Table::Locations` and in `Table::References`.
+pub fn digest_prefix(digest: &Digest) -> Vec<u8> {
     Key::default().digest(digest).0
 }
 
@@ -78,9 +78,9 @@ pub fn region_of_location_key(key: &[u8], prefix: usize) -> Option<RegionId> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// The position after all `Table::Locations` keys of a digest. Region names contain no such byte.
+/// A key that sorts after all `Table::Locations` keys of a digest, because no region name contains the byte 255.
 pub fn locations_end(digest: &Digest) -> Vec<u8> {
-    let mut key = locations_prefix(digest);
+    let mut key = digest_prefix(digest);
     key.push(u8::MAX);
     key
 }
@@ -90,11 +90,6 @@ pub fn parse_location_key(key: &[u8]) -> Option<(Digest, RegionId)> {
     let mut parts = Parts(key);
     let location = (parts.digest()?, parts.text()?);
     parts.finish(location)
-}
-
-/// The common prefix of all `Table::References` keys of a digest.
-pub fn references_prefix(digest: &Digest) -> Vec<u8> {
-    Key::default().digest(digest).0
 }
 
 /// Common prefix of the `Table::References` keys of a digest and an upstream.
@@ -115,8 +110,8 @@ pub fn entry_of_reference_key(key: &[u8]) -> Option<EntryRef> {
     parts.finish(entry)
 }
 
-/// Key of `Table::StoreUsage`, and the common prefix of the keys of a region in the eviction orders, `Table::GroupUsage` and
-/// `Table::RetiredObjects`.
+/// The key of a region in `Table::StoreUsage`. It is also the prefix of the region's keys in `Table::EvictionOrder`,
+/// `Table::GroupUsage` and `Table::RetiredObjects`.
 pub fn region_key(region: &RegionId) -> Vec<u8> {
     Key::default().text(region.as_str()).0
 }
@@ -133,10 +128,26 @@ pub fn group_of_usage_key(key: &[u8]) -> Option<GroupId> {
     parts.finish(group)
 }
 
-/// The common prefix of the `Table::EvictionOrder` keys of a group: those of objects that no client has read, or of the others.
-pub fn group_queue(region: &RegionId, group: GroupId, is_unread: bool) -> Vec<u8> {
+/// One of the two eviction queues of a group. The discriminant is stored in keys.
+#[derive(Debug, Clone, Copy)]
+pub enum QueueKind {
+    /// Prefetched objects that no client has read.
+    Unread = 0,
+    /// All objects except the prefetched ones that no client has read.
+    Regular = 1,
+}
+
+impl QueueKind {
+    /// The queue that `object` is in.
+    pub fn of(object: &StoredObject) -> Self {
+        if object.is_unread { Self::Unread } else { Self::Regular }
+    }
+}
+
+/// The common prefix of the `Table::EvictionOrder` keys in one of the two eviction queues of a group (tenant).
+pub fn group_queue(region: &RegionId, group: GroupId, kind: QueueKind) -> Vec<u8> {
     let mut key = group_usage_key(region, group);
-    key.push(u8::from(!is_unread));
+    key.push(kind as u8);
     key
 }
 
@@ -150,12 +161,14 @@ pub fn eviction_key(queue: &[u8], position: EvictionPosition, kind: ContentKind,
     key.digest(digest).0
 }
 
-/// The key before all objects of a queue with this position.
+/// A key that sorts just before all objects at `position` in an eviction queue. `queue` is the key prefix of that
+/// queue.
 pub fn eviction_position(queue: &[u8], position: EvictionPosition) -> Vec<u8> {
     Key(queue.to_vec()).id(position.0).0
 }
 
-/// The position and the digest in an [`eviction_key`] without its queue.
+/// Parses an [`eviction_key`] whose queue prefix has been removed. Returns the position in the eviction order, and the
+/// digest.
 pub fn parse_eviction_key(key: &[u8]) -> Option<(EvictionPosition, Digest)> {
     let mut parts = Parts(key);
     let position = EvictionPosition(parts.id()?);
@@ -164,17 +177,19 @@ pub fn parse_eviction_key(key: &[u8]) -> Option<(EvictionPosition, Digest)> {
     parts.finish((position, digest))
 }
 
-/// The position just after the `Table::RetiredObjects` keys of a region up to `revision`.
+/// The key at which a scan of `Table::RetiredObjects` starts, to find the objects of a region that were marked for
+/// deletion after the raft log index `revision`.
 pub fn retired_after(region: &RegionId, revision: Revision) -> Vec<u8> {
     Key(region_key(region)).id(revision.0.saturating_add(1)).0
 }
 
-/// Key of `Table::RetiredObjects`.
+/// The key of an object that awaits deletion, in `Table::RetiredObjects`. `revision` is the raft log index at which it
+/// was marked.
 pub fn retired_key(region: &RegionId, revision: Revision, object: &ObjectKey) -> Vec<u8> {
     Key(region_key(region)).id(revision.0).digest(&object.digest).id(object.token.0).0
 }
 
-/// The revision and the object in a [`retired_key`].
+/// Parses a [`retired_key`]. Returns the raft log index at which the object was marked for deletion, and the object.
 pub fn parse_retired_key(key: &[u8]) -> Option<(Revision, ObjectKey)> {
     let mut parts = Parts(key);
     let _: RegionId = parts.text()?;
@@ -208,12 +223,13 @@ pub fn entry_key(entry: &EntryRef) -> Vec<u8> {
     Key::default().id(entry.upstream.0).text(entry.repository.as_str()).reference(&entry.reference).0
 }
 
-/// The common prefix of all `Table::Indexed` keys of an upstream in one epoch.
+/// The common prefix of all `Table::Indexed` keys of an upstream in one generation (epoch) of its cache.
 pub fn indexed_prefix(upstream: UpstreamId, epoch: Epoch) -> Vec<u8> {
     Key::default().id(upstream.0).id(epoch.0).0
 }
 
-/// The position in the index just before the entries of an upstream that were created at `at` or earlier.
+/// The key at which a scan of `Table::Indexed` starts in order to list the upstream's cache entries that were created
+/// at `at` or earlier. That table is sorted newest first, so the scan skips all newer entries.
 pub fn indexed_since(upstream: UpstreamId, epoch: Epoch, at: Timestamp) -> Vec<u8> {
     Key(indexed_prefix(upstream, epoch)).id(u64::MAX - at.0).0
 }
@@ -266,13 +282,13 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// The upstream and epoch in an [`indexed_key`].
+/// The upstream and the generation (epoch) of its cache in an [`indexed_key`].
 pub fn indexed_group(key: &[u8]) -> Option<(UpstreamId, Epoch)> {
     let mut parts = Parts(key);
     Some((UpstreamId(parts.id()?), Epoch(parts.id()?)))
 }
 
-/// The position after all `Table::Indexed` keys of an upstream in one epoch.
+/// A key that sorts after all `Table::Indexed` keys of an upstream in one generation (epoch) of its cache.
 pub fn indexed_end(upstream: UpstreamId, epoch: Epoch) -> Vec<u8> {
     indexed_prefix(upstream, Epoch(epoch.0.saturating_add(1)))
 }
@@ -313,12 +329,7 @@ pub fn digest_origin_key(base: &Base, digest: &Digest) -> Vec<u8> {
     Key::default().text(base.as_str()).digest(digest).0
 }
 
-/// Key of `Table::Sessions`.
-pub fn session_key(session: SessionId) -> [u8; 8] {
-    id_key(session.0)
-}
-
-/// The session in a `Table::Sessions` key.
+/// Parses the id of a gateway's session from a `Table::Sessions` key.
 pub fn session_of_key(key: &[u8]) -> Option<SessionId> {
     key.try_into().ok().map(|bytes| SessionId(u64::from_be_bytes(bytes)))
 }

@@ -20,7 +20,7 @@
 //! | 16 | purges | upstream, repository, reference | `Purge` | purge of an entry |
 //! | 17 | digest origins | registry, digest | `LastUse` | completion |
 //! | 18 | indexed | upstream, epoch, creation time (descending), repository, reference | `Indexed` | records, purges of entries |
-//! | 19 | entry counts | upstream | `EntryCount` | the same |
+//! | 19 | entry counts | upstream | `EntryCount` | records, purges of entries |
 //! | 20 | sessions | id | `Session` | sessions |
 //! | 21 | leases | lease key | `Lease` | leases |
 //! | 22 | identity providers | id | `IdentityProvider` | configuration |
@@ -28,7 +28,6 @@
 //! | 24 | gitlab | empty | `GitLabInstance` | configuration |
 //! | 25 | children | upstream, repository, digest of a manifest | `Children` | completion of a manifest |
 //! | 26 | entry uses | upstream, repository, reference | `EntryUse` | records, access counts |
-//! | 27 | cleanups | id of the group | `Cleanup` | cleanups under way |
 //! | 28 | references | digest, upstream, repository | empty | the same as content access |
 //! | 29 | objects | digest, region | `StoredObject` | the same as locations, access counts |
 //! | 30 | retired objects | region, revision, digest, token | `RetiredObject` | completion, removal of entries, eviction |
@@ -39,9 +38,9 @@
 //! | 35 | sweep | empty | `SweepProgress` | steps of the daily sweep |
 //! | 36 | sign-outs | token or person, end of the session | empty | sign-outs; the sweep |
 //! | 37 | stories | group, cause, whether the client has a token, whether it failed, time, gateway, request id | `Story` | stories |
-//! | 38 | story space | group, cause, whether the client has a token, whether it failed | `StorySpace` | the same |
+//! | 38 | story space | group, cause, whether the client has a token, whether it failed | `StorySpace` | stories |
 //! | 39 | statistics by day | day, series, group, registry, upstream or 0, repository, account, tag, rule; or day, 255, series and perhaps a group | `Counts`; or `RowCount` (`statistics.proto`) | statistics |
-//! | 40 | statistics by half hour | the same | `HalfHourCounts`; or `RowCount` | the same |
+//! | 40 | statistics by half hour | as in table 39 | `HalfHourCounts`; or `RowCount` | statistics |
 //! | 41 | missing signatures | upstream, repository, signature tag | `TagEntry` | completion |
 //! | 42 | prefixes | the prefix | `PrefixClaim` | configuration |
 //!
@@ -108,7 +107,6 @@ tables! {
     GitLab = 24 "gitlab",
     Children = 25 "children",
     EntryUses = 26 "entry uses",
-    Cleanups = 27 "cleanups",
     References = 28 "references",
     Objects = 29 "objects",
     RetiredObjects = 30 "retired objects",

@@ -5,22 +5,25 @@ use roadstead_proto::records::statistics::Series;
 
 use super::keys::id_key;
 
-/// Takes the place of the series in the key of a `RowCount`.
+/// Marks the keys of the rows that count how many statistics rows a day has. It takes the place of the byte that names
+/// the kind of statistic (`Series`), so the two kinds of keys never collide.
 const ROW_COUNT: u8 = u8::MAX;
 
-/// The common prefix of the keys of one series on one day.
+/// The common key prefix of all rows of one kind of statistic (series) on one day.
 pub fn series_prefix(day: Day, series: Series) -> Vec<u8> {
     [&id_key(day.0.into())[..], &[series as u8]].concat()
 }
 
-/// The key of the number of rows of one series on one day: of one group, or of all.
+/// The key of the counter of how many rows one kind of statistic (series) has on one day. It counts the rows of
+/// `group`, or of all groups if that is `None`.
 pub fn row_count_key(day: Day, series: Series, group: Option<u64>) -> Vec<u8> {
     let mut key = [&id_key(day.0.into())[..], &[ROW_COUNT, series as u8]].concat();
     key.extend(group.into_iter().flat_map(id_key));
     key
 }
 
-/// The part of a key that follows its [`series_prefix`]. A label that the row does not have is zero or empty.
+/// The labels of a statistics row, which follow the [`series_prefix`] in its key. A label that the row does not have is
+/// zero or empty.
 ///
 /// The account comes before the tag, so that the rows of one account in one repository are adjacent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -1,23 +1,22 @@
-//! Cleanup policies: one per group, when they are due, and their results.
+//! Cleanup policies: one for each group, when they are due, and what their age limit evicts. Also the quota of entries.
 
 use std::time::Duration;
 
 use roadstead_proto::cache::entry::{ContentKind, EntryRef, Touch};
-use roadstead_proto::configuration::cleanup_policy::{
-    Cadence, CleanupPolicy, CleanupRun, CleanupSettings, CleanupStatus, KeepDays,
-};
-use roadstead_proto::configuration::registry::{GroupId, RegionId, UpstreamId};
-use roadstead_proto::epoch::FencingToken;
+use roadstead_proto::cache::object::Evicted;
+use roadstead_proto::configuration::cleanup_policy::{Cadence, CleanupPolicy, CleanupSettings, KeepDays};
+use roadstead_proto::configuration::registry::{GroupId, RegionId, RegistryId, UpstreamId};
+use roadstead_proto::configuration::rule::RegistryRules;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::limits;
-use roadstead_proto::metadata::command::{Command, EndCleanup, UpdateCleanupPolicy};
-use roadstead_proto::metadata::outcome::{CleanupProgress, Outcome};
+use roadstead_proto::metadata::command::{Command, UpdateCleanupPolicy, UpdateRegistry};
+use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
-use roadstead_state::read;
 use roadstead_state::rows::{Rows as _, RowsMut as _};
 use roadstead_state::table::{self, Table};
 
+use crate::objects::digests;
 use crate::world::{World, by_digest, tag};
 
 const GROUP: GroupId = GroupId(1);
@@ -52,11 +51,6 @@ fn change() -> UpdateCleanupPolicy {
     }
 }
 
-fn end(run: FencingToken, failure: Option<&str>) -> Command {
-    let failure = failure.map(str::to_owned);
-    Command::EndCleanup(EndCleanup { group: GROUP, run, deleted_entries: 3, deleted_bytes: 4_000, failure })
-}
-
 /// A group with one upstream, whose cleanup runs every day and removes entries that were unused for a day.
 fn with_daily_cleanup() -> (World, UpstreamId) {
     let mut world = World::new();
@@ -67,8 +61,13 @@ fn with_daily_cleanup() -> (World, UpstreamId) {
     (world, upstream)
 }
 
+fn step(group: GroupId, protected: &[&str], confirmed: Timestamp) -> Command {
+    let protected = protected.iter().map(|pattern| pattern.parse().unwrap()).collect();
+    Command::EvictUnused { region: RegionId::default_region(), group, protected, confirmed }
+}
+
 impl World {
-    fn policy(&self) -> CleanupPolicy {
+    pub(crate) fn policy(&self) -> CleanupPolicy {
         self.configuration().cleanup_policies.remove(0)
     }
 
@@ -76,40 +75,34 @@ impl World {
         self.now = self.now.after(time);
     }
 
-    #[track_caller]
-    fn cleanup_command(&mut self, command: Command) -> CleanupProgress {
-        match self.propose(command) {
-            Ok(Outcome::Cleaned(progress)) => progress,
-            other => panic!("expected progress, got {other:?}"),
+    /// Repeats a step until it is complete. Returns the number and the size of the evicted objects.
+    fn run(&mut self, step: &Command) -> (u64, u64) {
+        let mut sum = (0, 0);
+        loop {
+            let Ok(Outcome::Evicted(Evicted { objects, bytes, is_complete })) = self.propose(step.clone()) else {
+                panic!("expected an eviction");
+            };
+            sum = (sum.0 + objects, sum.1 + bytes);
+            if is_complete {
+                return sum;
+            }
         }
     }
 
-    #[track_caller]
-    fn begin(&mut self) -> FencingToken {
-        self.cleanup_command(Command::BeginCleanup { group: GROUP, keep: None }).run
-    }
-
-    #[track_caller]
-    fn step(&mut self, run: FencingToken) -> CleanupProgress {
-        self.cleanup_command(Command::DropUnused { group: GROUP, run, confirmed: Timestamp(u64::MAX) })
-    }
-
-    /// A whole run. Returns the number and the size of the removed entries.
-    #[track_caller]
-    fn clean(&mut self) -> (u64, u64) {
-        let run = self.begin();
-        let mut progress = self.step(run);
-        while !progress.is_complete {
-            progress = self.step(run);
-        }
-        self.propose(end(run, None)).unwrap();
-        (progress.deleted_entries, progress.deleted_bytes)
+    pub(crate) fn clean(&mut self) -> (u64, u64) {
+        self.run(&step(GROUP, &[], self.now))
     }
 
     /// Records the use of an entry; `downloads` is 0 if a client only checked it.
-    fn touch(&mut self, entry: &EntryRef, downloads: u64) {
-        let touch = Touch { entry: entry.clone(), group: GroupId(1), downloads, downloaded_at: self.now };
+    fn touch(&mut self, group: GroupId, entry: &EntryRef, downloads: u64) {
+        let touch = Touch { entry: entry.clone(), group, downloads, downloaded_at: self.now };
         self.propose(Command::RecordUsage { region: RegionId::default_region(), touches: vec![touch] }).unwrap();
+    }
+
+    fn set_rules(&mut self, rules: &[&str]) {
+        let rules = RegistryRules::new(rules.iter().map(|rule| rule.parse().unwrap()).collect()).unwrap();
+        let update = UpdateRegistry { rules: Some(rules), ..UpdateRegistry::of(RegistryId(1)) };
+        self.propose(Command::UpdateRegistry(update)).unwrap();
     }
 }
 
@@ -119,31 +112,14 @@ fn a_group_has_at_most_one_policy() {
     let create = |group, settings| Command::CreateCleanupPolicy { group, settings };
     let missing_group = GroupId(9);
     world.assert_refused(create(missing_group, enabled()), Refusal::NoGroup(missing_group));
-    for command in [
-        Command::UpdateCleanupPolicy(change()),
-        Command::DeleteCleanupPolicy(GROUP),
-        Command::BeginCleanup { group: GROUP, keep: None },
-    ] {
+    for command in
+        [Command::UpdateCleanupPolicy(change()), Command::DeleteCleanupPolicy(GROUP), step(GROUP, &[], world.now)]
+    {
         world.assert_refused(command, Refusal::NoCleanupPolicy(GROUP));
     }
-    world.assert_refused(
-        Command::DropUnused { group: GROUP, run: FencingToken(1), confirmed: Timestamp(u64::MAX) },
-        Refusal::LeaseLost,
-    );
-    world.assert_refused(end(FencingToken(1), None), Refusal::LeaseLost);
     world.propose(create(GROUP, CleanupSettings::default())).unwrap();
-    let expected = CleanupPolicy {
-        group: GROUP,
-        settings: CleanupSettings::default(),
-        next_run_at: None,
-        running_since: None,
-        last_run: None,
-        created_at: world.now,
-        updated_at: world.now,
-    };
-    assert_eq!(world.configuration().cleanup_policies, [expected]);
+    assert_eq!(world.policy().next_run_at, None);
     world.assert_refused(create(GROUP, enabled()), Refusal::HasCleanupPolicy(GROUP));
-    assert_eq!(Refusal::HasCleanupPolicy(GROUP).field(), Some("group"));
     world.propose(Command::DeleteCleanupPolicy(GROUP)).unwrap();
     world.propose(create(GROUP, enabled())).unwrap();
     assert_eq!(world.policy().next_run_at, Some(world.now.after(7 * DAY)));
@@ -171,7 +147,7 @@ fn only_a_change_of_the_schedule_moves_the_next_run() {
     assert_eq!(world.policy().next_run_at, Some(world.now.after(DAY)));
     world.propose(Command::UpdateCleanupPolicy(UpdateCleanupPolicy { enabled: Some(false), ..change() })).unwrap();
     assert_eq!(world.policy().next_run_at, None);
-    assert!(!world.policy().may_begin(Timestamp(u64::MAX)), "a disabled policy is never due");
+    assert!(!world.policy().is_due(Timestamp(u64::MAX)), "a disabled policy is never due");
     let enable = UpdateCleanupPolicy { enabled: Some(true), notify_on_success: Some(true), ..change() };
     world.propose(Command::UpdateCleanupPolicy(enable)).unwrap();
     let policy = world.policy();
@@ -179,108 +155,126 @@ fn only_a_change_of_the_schedule_moves_the_next_run() {
 }
 
 #[test]
-fn the_result_of_a_run_is_recorded() {
-    let mut world = with_policy();
-    let due = world.policy().next_run_at.unwrap();
-    let early = due.before(Duration::from_millis(1));
-    assert!(!world.policy().may_begin(early) && world.policy().may_begin(due));
-    world.now = early;
-    world.assert_refused(Command::BeginCleanup { group: GROUP, keep: None }, Refusal::Changed);
-    world.now = due;
-    let run = world.begin();
-    assert_eq!((world.policy().running_since, world.policy().status()), (Some(due), CleanupStatus::Running));
-    world.assert_refused(end(FencingToken(run.0 - 1), None), Refusal::LeaseLost);
-    world.propose(end(run, None)).unwrap();
-    world.assert_refused(end(run, None), Refusal::LeaseLost);
-    let policy = world.policy();
-    let result = CleanupRun { at: world.now, deleted_entries: 3, deleted_bytes: 4_000, failure: None };
-    assert_eq!((policy.last_run.as_ref(), policy.status()), (Some(&result), CleanupStatus::Scheduled));
-    assert_eq!((policy.running_since, policy.next_run_at), (None, Some(world.now.after(7 * DAY))));
+fn a_run_evicts_unused_images_keeps_their_tags_and_records_its_result() {
+    let (mut world, upstream) = with_daily_cleanup();
+    world.pull_image(upstream, "old", b"manifest 1", b"layer 1");
+    let (used, _) = world.pull_image(upstream, "used", b"manifest 2", b"layer 2");
+    world.advance(2 * DAY);
+    world.touch(GROUP, &used, 0);
 
-    world.advance(7 * DAY);
-    let run = world.begin();
-    assert_eq!(world.policy().last_run, Some(result), "the last result is kept until the next run ends");
-    let long = "ä".repeat(limits::FAILURE_MESSAGE_MAX + 9);
-    world.propose(end(run, Some(&long))).unwrap();
+    assert_eq!(world.clean(), (2, 17));
+    assert_eq!(world.live(), digests([b"manifest 2", b"layer 2"]).into_iter().collect());
+    assert_eq!(world.paths(upstream, Some("old")), ["old/manifests/1.0"], "the tag still reserves its name");
     let policy = world.policy();
-    assert_eq!(policy.status(), CleanupStatus::Failed);
-    let failure = policy.last_run.and_then(|run| run.failure);
-    assert_eq!(failure.map(|text| text.chars().count()), Some(limits::FAILURE_MESSAGE_MAX));
-    assert!(policy.next_run_at.is_some(), "a failed cleanup runs again");
+    let run = policy.last_run.unwrap();
+    assert_eq!((run.at, run.deleted_objects, run.deleted_bytes), (world.now, 2, 17));
+    assert_eq!(policy.next_run_at, Some(world.now.after(DAY)));
 }
 
 #[test]
-fn another_gateway_continues_a_cleanup_whose_gateway_stopped() {
+fn nothing_is_evicted_between_two_runs_or_by_a_disabled_policy() {
+    let mut world = with_policy();
+    let upstream = world.upstream(RegistryId(1), "a");
+    world.pull_image(upstream, "a", b"manifest", b"layer");
+    world.advance(28 * DAY);
+    assert_eq!(world.clean(), (0, 0));
+    world.advance(6 * DAY);
+    assert_eq!(world.clean(), (0, 0), "the image is too old now, but the next run is tomorrow");
+
+    let shorter = UpdateCleanupPolicy { keep: KeepDays::new(1).ok(), ..change() };
+    world.propose(Command::UpdateCleanupPolicy(shorter)).unwrap();
+    assert_eq!(world.clean(), (0, 0), "a shorter limit waits for the next run too");
+
+    let disable = UpdateCleanupPolicy { enabled: Some(false), ..change() };
+    world.propose(Command::UpdateCleanupPolicy(disable)).unwrap();
+    world.advance(30 * DAY);
+    assert_eq!(world.clean(), (0, 0));
+}
+
+#[test]
+fn pinned_held_and_protected_images_stay() {
     let (mut world, upstream) = with_daily_cleanup();
-    for number in 0..limits::CLEANUP_STEP as u64 + 5 {
+    for name in ["pinned", "held", "protected", "plain"] {
+        world.pull_image(upstream, name, format!("{name} manifest").as_bytes(), format!("{name} layer").as_bytes());
+    }
+    world.advance(DAY);
+    world.pull_image(upstream, "held", b"newer manifest", b"newer layer");
+    let pin = format!("pin pinned:1.0 to {}", Digest::sha256(b"pinned manifest"));
+    world.set_rules(&[&pin, "cooldown held 30d"]);
+    let mut expected = world.live();
+    expected.retain(|digest| !digests([b"plain manifest", b"plain layer"]).contains(digest));
+    world.advance(5 * DAY);
+
+    world.run(&step(GROUP, &["group 1 protected"], world.now));
+    assert_eq!(world.live(), expected);
+}
+
+#[test]
+fn an_image_stays_until_it_exceeds_the_limit_of_every_group_that_has_used_it() {
+    let (mut world, upstream) = with_daily_cleanup();
+    let theirs = world.registry("2", "other");
+    let theirs = world.upstream(theirs, "b");
+    world.pull_image(upstream, "shared", b"manifest", b"layer");
+    world.pull_image(theirs, "shared", b"manifest", b"layer");
+    world.pull_image(theirs, "own", b"their manifest", b"their layer");
+    world.advance(3 * DAY);
+    assert_eq!(world.clean(), (0, 0), "the other group has no limit");
+
+    let other = GroupId(2);
+    let settings = CleanupSettings { keep: KeepDays::new(5).unwrap(), ..enabled() };
+    world.propose(Command::CreateCleanupPolicy { group: other, settings }).unwrap();
+    world.advance(7 * DAY);
+    assert_eq!(world.run(&step(other, &[], world.now)).0, 4);
+}
+
+#[test]
+fn the_only_copy_of_an_image_stays_while_clients_of_another_region_use_it() {
+    let (mut world, upstream) = with_daily_cleanup();
+    let (image, _) = world.pull_image(upstream, "a", b"manifest", b"layer");
+    world.advance(3 * DAY);
+    let check = Touch { entry: image, group: GROUP, downloads: 0, downloaded_at: world.now };
+    world.propose(Command::RecordUsage { region: "far".parse().unwrap(), touches: vec![check] }).unwrap();
+    assert_eq!(world.clean(), (0, 0));
+    world.advance(3 * DAY);
+    assert_eq!(world.clean().0, 2);
+}
+
+#[test]
+fn a_deleted_group_keeps_no_image() {
+    let (mut world, upstream) = with_daily_cleanup();
+    let (image, _) = world.pull_image(upstream, "a", b"manifest", b"layer");
+    let Ok(Outcome::GroupCreated(other)) = world.propose(Command::CreateGroup("other".parse().unwrap())) else {
+        panic!("expected a group");
+    };
+    world.touch(other, &image, 1);
+    world.propose(Command::DeleteGroup(other)).unwrap();
+    world.advance(3 * DAY);
+    assert_eq!(world.clean().0, 2);
+}
+
+#[test]
+fn a_step_is_bounded_and_any_gateway_can_continue() {
+    let (mut world, upstream) = with_daily_cleanup();
+    for number in 0..1500_u64 {
         world.pull(&by_digest(upstream, "a", &number.to_be_bytes()), &number.to_be_bytes(), ContentKind::Blob);
     }
     world.advance(3 * DAY);
-    let first = world.begin();
-    let almost_expired = limits::CLEANUP_SILENCE_MAX - Duration::from_millis(1);
-    world.advance(almost_expired);
-    assert!(!world.policy().may_begin(world.now));
-    world.assert_refused(Command::BeginCleanup { group: GROUP, keep: None }, Refusal::Changed);
-    let progress = world.step(first);
-    let step_size = limits::CLEANUP_STEP as u64;
-    assert_eq!((progress.deleted_entries, progress.is_complete), (step_size, false), "a step is bounded");
-
-    world.advance(almost_expired);
-    // Gateways do not know when the last step ended, so they try.
-    assert!(world.policy().may_begin(world.now));
-    world.assert_refused(Command::BeginCleanup { group: GROUP, keep: None }, Refusal::Changed);
-    world.advance(Duration::from_millis(1));
-    let taken_over = world.cleanup_command(Command::BeginCleanup { group: GROUP, keep: None });
-    assert_eq!(
-        (taken_over.deleted_entries, taken_over.deleted_bytes),
-        (step_size, 8 * step_size),
-        "the progress is kept"
-    );
-    world.assert_refused(
-        Command::DropUnused { group: GROUP, run: first, confirmed: Timestamp(u64::MAX) },
-        Refusal::LeaseLost,
-    );
-    world.assert_refused(end(first, None), Refusal::LeaseLost);
-    let progress = world.step(taken_over.run);
-    assert_eq!((progress.deleted_entries, progress.is_complete), (step_size + 5, true));
-    assert_eq!(world.step(taken_over.run), progress, "a repeated step returns the same progress");
-    assert_eq!(world.page(upstream, None, 1, 20).total, Some(0));
+    world.propose(step(GROUP, &[], world.now)).unwrap();
+    assert!((1..1500).contains(&world.live().len()));
+    world.advance(DAY / 2);
+    world.clean();
+    assert_eq!(world.policy().last_run.unwrap().deleted_objects, 1500);
 }
 
 #[test]
-fn entries_that_were_unused_for_too_long_are_removed() {
+fn the_age_counts_only_up_to_the_confirmed_time() {
     let (mut world, upstream) = with_daily_cleanup();
-    let old = tag(upstream, "a", "old");
-    let used = tag(upstream, "a", "used");
-    let layer = by_digest(upstream, "a", b"layer");
-    world.pull(&old, b"old manifest", ContentKind::Manifest);
-    world.pull(&used, b"used manifest", ContentKind::Manifest);
-    world.pull(&layer, b"layer", ContentKind::Blob);
     world.advance(2 * DAY);
-    let young = tag(upstream, "a", "young");
-    world.pull(&young, b"young manifest", ContentKind::Manifest);
-    let run = world.begin();
-    // An earlier check would have found the entry unused. Only its state at the time of removal counts.
-    world.touch(&used, 1);
-    let applied = world.apply(Command::DropUnused { group: GROUP, run, confirmed: Timestamp(u64::MAX) });
-    let progress = CleanupProgress { run, deleted_entries: 3, deleted_bytes: 12 + 5, is_complete: true };
-    assert_eq!(applied.outcome, Ok(Outcome::Cleaned(progress)), "a tag has no size of its own");
-    assert_eq!(applied.changes.len(), 1, "gateways are notified once");
-    let mut remaining = world.paths(upstream, None);
-    remaining.retain(|path| !path.contains("sha256"));
-    assert_eq!(remaining, ["a/manifests/young", "a/manifests/used"]);
-    assert_eq!(world.page(upstream, None, 1, 20).total, Some(4));
-    assert_eq!(
-        world.apply(Command::DropUnused { group: GROUP, run, confirmed: Timestamp(u64::MAX) }).changes,
-        [],
-        "nothing was removed"
-    );
-    world.propose(end(run, None)).unwrap();
-
-    world.pull(&old, b"old manifest", ContentKind::Manifest);
-    assert_eq!(world.page(upstream, None, 1, 20).total, Some(6), "it is cached again");
-    world.advance(DAY);
-    assert_eq!(world.clean(), (0, 0), "the age counts from the new entry");
+    world.pull_image(upstream, "a", b"manifest", b"layer");
+    let confirmed = world.now;
+    world.advance(365 * DAY);
+    assert_eq!(world.run(&step(GROUP, &[], confirmed)), (0, 0));
+    assert_eq!(world.policy().next_run_at, Some(confirmed.after(DAY)));
 }
 
 #[test]
@@ -288,49 +282,33 @@ fn the_content_of_an_image_in_use_is_kept() {
     for downloads in [0, 1] {
         let (mut world, upstream) = with_daily_cleanup();
         let image = tag(upstream, "a", "1");
-        let layer = by_digest(upstream, "a", b"layer");
         let manifest = by_digest(upstream, "a", b"manifest");
-        let other = by_digest(upstream, "a", b"other");
-        world.pull(&layer, b"layer", ContentKind::Blob);
-        world.pull(&other, b"other", ContentKind::Blob);
+        world.pull(&by_digest(upstream, "a", b"layer"), b"layer", ContentKind::Blob);
+        world.pull(&by_digest(upstream, "a", b"other"), b"other", ContentKind::Blob);
         world.pull_manifest(&manifest, b"manifest", ContentKind::Manifest, &[b"layer", b"never pulled"]);
         world.pull_manifest(&image, b"index", ContentKind::Manifest, &[b"manifest", b"of another platform"]);
         // Clients have everything below the tag, and only request the digest of the tag.
         for _ in 0..20 {
             world.advance(DAY / 7);
-            world.touch(&image, downloads);
+            world.touch(GROUP, &image, downloads);
         }
         assert_eq!(world.clean(), (1, 5), "only the layer that no image names, {downloads}");
-        assert_eq!(world.page(upstream, None, 1, 20).total, Some(4));
-        // The entries are kept as long as the tag.
         world.advance(DAY);
         assert_eq!(world.clean(), (0, 0), "{downloads}");
         world.advance(DAY);
-        assert_eq!(world.clean().0, 4, "{downloads}");
-        let rows = |table| world.rows.scan(table, &[], None, usize::MAX).unwrap().len();
-        let tables =
-            [Table::Usage, Table::EntryUses, Table::Children, Table::ContentAccess, Table::Tags, Table::Indexed];
-        assert_eq!(tables.map(rows), [0; 6], "all rows of the entries are removed");
+        assert_eq!(world.clean().0, 3, "{downloads}");
     }
 }
 
-/// Usage is recorded once an hour, and the content of an image must not be removed before the image.
+/// A use is recorded only once an hour.
 #[test]
 fn a_recorded_use_counts_until_the_next_one_is_recorded() {
-    for downloads in [0, 1] {
-        let (mut world, upstream) = with_daily_cleanup();
-        let image = tag(upstream, "a", "1");
-        world.pull(&by_digest(upstream, "a", b"layer"), b"layer", ContentKind::Blob);
-        world.pull_manifest(&image, b"manifest", ContentKind::Manifest, &[b"layer"]);
-        let layer = table::entry_key(&by_digest(upstream, "a", b"layer"));
-        let recorded = world.rows.get(Table::EntryUses, &layer).unwrap();
-        assert!(recorded.is_some());
-        world.advance(limits::LAST_USED_INTERVAL / 2);
-        world.touch(&image, downloads);
-        assert_eq!(world.rows.get(Table::EntryUses, &layer).unwrap(), recorded, "{downloads}");
-        world.advance(DAY - limits::LAST_USED_INTERVAL / 4);
-        assert_eq!(world.clean(), (0, 0), "{downloads}");
-    }
+    let (mut world, upstream) = with_daily_cleanup();
+    let (image, _) = world.pull_image(upstream, "a", b"manifest", b"layer");
+    world.advance(limits::LAST_USED_INTERVAL / 2);
+    world.touch(GROUP, &image, 1);
+    world.advance(DAY - limits::LAST_USED_INTERVAL / 4);
+    assert_eq!(world.clean(), (0, 0));
 }
 
 #[test]
@@ -343,7 +321,7 @@ fn a_gateway_clock_that_is_ahead_does_not_extend_the_retention() {
             Touch { entry: image, group: GroupId(1), downloads, downloaded_at: world.now.after(365 * DAY) };
         world.propose(Command::RecordUsage { region: RegionId::default_region(), touches: vec![future_use] }).unwrap();
         world.advance(2 * DAY);
-        assert_eq!(world.clean().0, 2, "{downloads}");
+        assert_eq!(world.clean().0, 1, "{downloads}");
     }
 }
 
@@ -354,7 +332,7 @@ fn a_new_image_keeps_its_old_layers() {
     world.advance(3 * DAY);
     // The client received the layer from elsewhere, and its use is recorded before the manifest.
     let image = tag(upstream, "a", "2");
-    world.touch(&image, 1);
+    world.touch(GROUP, &image, 1);
     world.pull_manifest(&image, b"manifest", ContentKind::Manifest, &[b"base"]);
     assert_eq!(world.clean(), (0, 0));
     assert_eq!(world.page(upstream, None, 1, 20).total, Some(3));
@@ -377,71 +355,24 @@ fn the_number_of_rows_for_one_image_is_limited() {
 }
 
 #[test]
-fn a_run_uses_the_current_policy_and_ends_with_it() {
-    let (mut world, upstream) = with_daily_cleanup();
-    let layer = by_digest(upstream, "a", b"layer");
-    world.pull(&layer, b"layer", ContentKind::Blob);
-    world.advance(3 * DAY);
-    let run = world.begin();
-    let longer = UpdateCleanupPolicy { keep: Some(KeepDays::new(5).unwrap()), ..change() };
-    world.propose(Command::UpdateCleanupPolicy(longer)).unwrap();
-    assert_eq!(world.step(run).deleted_entries, 0);
-
-    let set_enabled =
-        |enabled| Command::UpdateCleanupPolicy(UpdateCleanupPolicy { enabled: Some(enabled), ..change() });
-    world.propose(set_enabled(false)).unwrap();
-    assert_eq!(world.policy().status(), CleanupStatus::Scheduled);
-    world.propose(set_enabled(true)).unwrap();
-    world.assert_refused(Command::DropUnused { group: GROUP, run, confirmed: Timestamp(u64::MAX) }, Refusal::LeaseLost);
-    world.advance(DAY);
-    let run = world.begin();
-    world.propose(Command::DeleteCleanupPolicy(GROUP)).unwrap();
-    world.propose(Command::CreateCleanupPolicy { group: GROUP, settings: enabled() }).unwrap();
-    world.assert_refused(Command::DropUnused { group: GROUP, run, confirmed: Timestamp(u64::MAX) }, Refusal::LeaseLost);
-}
-
-#[test]
-fn a_cleanup_covers_exactly_the_upstreams_of_its_group() {
-    let (mut world, first) = with_daily_cleanup();
-    let own = world.registry("1", "more");
-    let foreign = world.registry("2", "other");
-    let other = world.upstream(foreign, "b");
-    let another = world.upstream(foreign, "e");
-    let purged = world.upstream(own, "c");
-    let last = world.upstream(own, "d");
-    for upstream in [first, other, another, purged, last] {
-        world.pull(&by_digest(upstream, "a", b"layer"), b"layer", ContentKind::Blob);
-    }
-    world.propose(Command::PurgeUpstream(purged)).unwrap();
-    world.advance(3 * DAY);
-    assert_eq!(world.clean(), (2, 10));
-    let totals = [first, other, another, purged, last].map(|upstream| world.page(upstream, None, 1, 20).total);
-    assert_eq!(totals, [Some(0), Some(1), Some(1), Some(0), Some(0)]);
-}
-
-#[test]
-fn a_group_over_its_quota_is_cleaned_without_a_policy() {
+fn the_quota_removes_unused_entries_in_bounded_steps_with_all_their_rows() {
     let mut world = group();
-    let registry = world.registry("1", "other");
-    let upstream = world.upstream(registry, "a");
-    world.pull(&by_digest(upstream, "a", b"old"), b"old", ContentKind::Blob);
+    let upstream = world.upstream(RegistryId(1), "a");
+    world.pull_image(upstream, "a", b"manifest", b"layer");
+    for number in 0..limits::REMOVAL_STEP as u64 {
+        world.pull(&by_digest(upstream, "a", &number.to_be_bytes()), &number.to_be_bytes(), ContentKind::Blob);
+    }
     world.advance(3 * DAY);
     world.pull(&by_digest(upstream, "a", b"new"), b"new", ContentKind::Blob);
-    let entries = |world: &World| read::entry_counts(&world.rows).unwrap().0[0].1.entries;
-    assert_eq!(entries(&world), 2);
 
-    let begin = Command::BeginCleanup { group: GROUP, keep: Some(2 * DAY) };
-    let stopped = world.cleanup_command(begin.clone()).run;
-    world.assert_refused(begin.clone(), Refusal::Changed);
-    world.advance(limits::CLEANUP_SILENCE_MAX);
-    let run = world.cleanup_command(begin).run;
-    world.assert_refused(
-        Command::DropUnused { group: GROUP, run: stopped, confirmed: Timestamp(u64::MAX) },
-        Refusal::LeaseLost,
-    );
-    let progress = world.step(run);
-    assert_eq!((progress.deleted_entries, progress.is_complete), (1, true));
-    world.propose(end(run, None)).unwrap();
-    assert_eq!(entries(&world), 1);
-    assert!(world.configuration().cleanup_policies.is_empty());
+    let unused_since = world.now.before(DAY);
+    let mut drop_after =
+        |after| match world.propose(Command::DropUnused { group: GROUP, upstream, unused_since, after }) {
+            Ok(Outcome::UnusedDropped { next }) => next,
+            other => panic!("{other:?}"),
+        };
+    let steps = std::iter::successors(drop_after(None), |after| drop_after(Some(after.clone()))).count();
+    assert!(steps >= 1, "the first step does not finish");
+    let rows = |table| world.rows.scan(table, &[], None, usize::MAX).unwrap().len();
+    assert_eq!([Table::Children, Table::Tags, Table::ContentAccess, Table::Indexed].map(rows), [0, 0, 1, 1]);
 }

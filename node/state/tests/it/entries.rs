@@ -68,7 +68,7 @@ fn each_delivered_tag_manifest_and_blob_is_an_entry() {
     assert_eq!((world.total(UPSTREAM), world.total(UpstreamId(2))), (Some(3), Some(2)));
     let entry = world.listed(&nginx).unwrap();
     let content = entry.content.clone().unwrap();
-    assert_eq!((content.size, &content.media_type, content.sha1), (8, &MediaType::octet_stream(), Some([1; 20])));
+    assert_eq!((content.size, &content.media_type), (8, &MediaType::octet_stream()));
     assert_eq!(
         entry,
         CachedEntry {
@@ -382,13 +382,13 @@ proptest! {
 #[test]
 fn a_page_has_at_most_a_hundred_entries() {
     let mut world = with_two_upstreams();
-    for number in 0..=limits::ENTRIES_PER_PAGE_MAX as u64 {
+    for number in 0..=limits::PER_PAGE_MAX as u64 {
         world.pull(&by_digest(UPSTREAM, "a", &number.to_be_bytes()), &number.to_be_bytes(), BLOB);
     }
     let query =
         EntryQuery { upstream: UPSTREAM, repository: None, search: None, reserved: false, page: 1, per_page: 5_000 };
     let page = read::entries(&world.rows, &query).unwrap();
-    assert_eq!((page.entries.len(), page.has_next), (limits::ENTRIES_PER_PAGE_MAX, true));
+    assert_eq!((page.entries.len(), page.has_next), (limits::PER_PAGE_MAX, true));
 }
 
 #[test]

@@ -91,9 +91,9 @@ fn a_pattern_protects_no_images_of_the_same_name_in_another_group() {
     for pattern in ["group default a", "group 1 a", "upstream default a", "upstream 1 a"] {
         world.pull_blob(owner, b"image");
         world.pull_blob(other, b"other image");
-        world.eviction(EvictObjects { forget_protected: true, ..eviction(&[]) });
+        world.eviction(EvictObjects { forget_protected: true, ..eviction() });
         let protected = vec![pattern.parse().unwrap()];
-        let eviction = EvictObjects { protected, divided_bytes: u64::MAX, ..eviction(&[]) };
+        let eviction = EvictObjects { protected, divided_bytes: u64::MAX, ..eviction() };
         world.propose(Command::EvictObjects(eviction)).unwrap();
         assert_eq!(world.live(), digests([b"image"]).into_iter().collect(), "{pattern}");
     }
@@ -146,7 +146,9 @@ fn an_evicted_image_takes_no_content_along_that_another_group_has_used() {
     let (mut world, [shared, _]) = with_groups(["owner", "guest"]);
     let (_, layer) = world.pull_image(shared, "a", b"manifest", b"layer");
     world.now.0 += 1000;
-    (0..9_u8).for_each(|number| world.pull_blob(shared, &[number; 10]));
+    for number in 0..9_u8 {
+        world.pull_blob(shared, &[number; 10]);
+    }
     world.pulling_group = Some(GroupId(2));
     world.use_entry(&layer, 1);
     world.evict_fully(50, &[]);
@@ -157,7 +159,9 @@ fn an_evicted_image_takes_no_content_along_that_another_group_has_used() {
 fn unread_layers_to_which_two_groups_have_access_are_evicted() {
     let (mut world, [one, other, busy]) = with_groups(["one", "other", "busy"]);
     let layer = |number: u16| [number.to_be_bytes(); 5].concat();
-    (0..800).for_each(|number| world.pull_blob(busy, &layer(number)));
+    for number in 0..800 {
+        world.pull_blob(busy, &layer(number));
+    }
     world.is_prefetching = true;
     for number in 800..1000 {
         for upstream in [one, other] {

@@ -29,9 +29,9 @@ use roadstead_proto::image::digest::{Algorithm, Digest, encode_hex};
 use roadstead_proto::image::media_type::MediaType;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::metadata::command::{
-    Command, CreateRegistry, CreateToken, EndCleanup, Proposal, UpdateCleanupPolicy, UpdateRegistry,
+    Command, CreateRegistry, CreateToken, Proposal, UpdateCleanupPolicy, UpdateRegistry,
 };
-use roadstead_proto::metadata::row::{Children, Cleanup, EntryCount, EntryUse, Indexed, LastUse};
+use roadstead_proto::metadata::row::{Children, EntryCount, EntryUse, Indexed, LastUse};
 use roadstead_proto::records::statistics::{Counts, HalfHourCounts, RowCount, Series, StatisticsRow};
 use roadstead_proto::records::story::Story;
 use roadstead_proto::time::Timestamp;
@@ -182,7 +182,6 @@ fn rows() {
         size: 1,
         media_type: MediaType::octet_stream(),
         kind: ContentKind::Manifest,
-        sha1: Some([9; 20]),
         created_at: Timestamp(2),
         create_revision: Revision(4),
         upstream_epoch: Epoch(3),
@@ -246,8 +245,8 @@ fn keys_of_objects() {
     let group = "0000000000000007";
     for (queue, prefix) in [
         (table::region_key(&region), region_text.to_owned()),
-        (table::group_queue(&region, GroupId(7), true), format!("{region_text}{group}00")),
-        (table::group_queue(&region, GroupId(7), false), format!("{region_text}{group}01")),
+        (table::group_queue(&region, GroupId(7), table::QueueKind::Unread), format!("{region_text}{group}00")),
+        (table::group_queue(&region, GroupId(7), table::QueueKind::Regular), format!("{region_text}{group}01")),
     ] {
         let eviction = table::eviction_key(&queue, EvictionPosition(4), ContentKind::Blob, &digest);
         assert_eq!(hex(&eviction), format!("{prefix}00000000000000040101<sha256>"));
@@ -285,7 +284,6 @@ fn a_completion() {
         size: 4,
         media_type: "a/b".parse().unwrap(),
         kind: ContentKind::Manifest,
-        sha1: None,
         children: Vec::new(),
         unreadable: None,
         copied: false,
@@ -373,22 +371,15 @@ fn rows_of_access_usage_and_cleanups() {
         SigningKey { id: SigningKeyId(1), sealed: sealed(), public: [9; 32], created_at, retired_at: Some(updated_at) };
     golden.add(&key);
     golden.add(&LastUse { at: created_at });
-    let run = CleanupRun { at: Timestamp(1), deleted_entries: 2, deleted_bytes: 3, failure: Some("f".to_owned()) };
+    let run = CleanupRun { at: Timestamp(1), unused_since: Timestamp(4), deleted_objects: 2, deleted_bytes: 3 };
     let policy = CleanupPolicy {
         group: GroupId(1),
         settings: cleanup(),
         next_run_at: Some(Timestamp(2)),
-        running_since: Some(Timestamp(3)),
         last_run: Some(run),
         created_at,
         updated_at,
     };
-    let run = FencingToken(1);
-    let upstream = UpstreamId(3);
-    let after = Some(vec![9]);
-    let cleanup =
-        Cleanup { run, progress_at: Timestamp(2), upstream, after, deleted_entries: 4, deleted_bytes: 5, keep: None };
-    golden.add(&cleanup);
     golden.add(&EntryUse { at: Timestamp(1), groups: [].into() });
     golden.add(&EntryUse { at: Timestamp(1), groups: [GroupId(2)].into() });
     golden.add(&Children(vec![digest()]));
@@ -452,12 +443,6 @@ fn commands_of_the_management_api() {
         notify_on_success: Some(false),
         notify_on_failure: Some(true),
     };
-    let end = |run| {
-        let group = GroupId(1);
-        let run = FencingToken(run);
-        let failure = Some("f".to_owned());
-        Command::EndCleanup(EndCleanup { group, run, deleted_entries: 2, deleted_bytes: 3, failure })
-    };
     let token_use = TokenUse { token: TokenId(1), used_at: Timestamp(2) };
     let sealed_key = sealed();
     let provider_settings = provider();
@@ -486,7 +471,6 @@ fn commands_of_the_management_api() {
             region: RegionId::default_region(),
             live_bytes: 1,
             protected: vec!["group default a/*:1".parse().unwrap()],
-            selected: Vec::new(),
             forget_protected: false,
             divided_bytes: 2,
         }),
@@ -498,10 +482,18 @@ fn commands_of_the_management_api() {
         Command::CreateCleanupPolicy { group: GroupId(1), settings: cleanup() },
         Command::UpdateCleanupPolicy(change),
         Command::DeleteCleanupPolicy(GroupId(1)),
-        Command::BeginCleanup { group: GroupId(1), keep: None },
-        end(0),
-        end(4),
-        Command::DropUnused { group: GroupId(1), run: FencingToken(4), confirmed: Timestamp(u64::MAX) },
+        Command::EvictUnused {
+            region: RegionId::default_region(),
+            group: GroupId(1),
+            protected: vec!["a".parse().unwrap()],
+            confirmed: Timestamp(4),
+        },
+        Command::DropUnused {
+            group: GroupId(1),
+            upstream: UpstreamId(2),
+            unused_since: Timestamp(3),
+            after: Some(vec![4]),
+        },
         Command::CreateToken(token),
         Command::SignOut { owner: "7".to_owned(), ends_at: Timestamp(2) },
         Command::RevokeToken(TokenId(1)),

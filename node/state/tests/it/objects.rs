@@ -1,26 +1,23 @@
 //! Stored objects: when they are retired, in which order they are evicted, and whether the space in use is right.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use proptest::prelude::*;
-use roadstead_proto::cache::cleanup_preview::PreviewQuery;
 use roadstead_proto::cache::entry::{BlobLocation, ContentAccess, ContentKind, EntryRef, ObjectKey, Touch};
 use roadstead_proto::cache::object::{
     EvictObjects, Evicted, EvictionPosition, GroupUsage, Retired, SizedObject, StorageQuery, StorageView, StoreUsage,
     StoredObject,
 };
-use roadstead_proto::configuration::registry::{GroupId, RegionId, UpstreamId};
+use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
 use roadstead_proto::epoch::{FencingToken, Revision};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::metadata::query::{Query, QueryResponse};
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
+use roadstead_state::read;
 use roadstead_state::rows::Rows;
 use roadstead_state::table::{self, Table};
-use roadstead_state::{query, read};
 
 use crate::world::{World, anonymous_upstream, by_digest, tag};
 
@@ -51,13 +48,13 @@ impl World {
 
     /// Evicts with other protected images than before.
     pub(crate) fn evict_fully(&mut self, live_bytes: u64, protected: &[&str]) {
-        while !self.eviction(EvictObjects { forget_protected: true, ..eviction(&[]) }).is_complete {}
+        while !self.eviction(EvictObjects { forget_protected: true, ..eviction() }).is_complete {}
         while !self.evict(live_bytes, protected).is_complete {}
     }
 
     pub(crate) fn evict(&mut self, live_bytes: u64, protected: &[&str]) -> Evicted {
         let protected = protected.iter().map(|pattern| pattern.parse().unwrap()).collect();
-        self.eviction(EvictObjects { live_bytes, protected, ..eviction(&[]) })
+        self.eviction(EvictObjects { live_bytes, protected, ..eviction() })
     }
 
     pub(crate) fn eviction(&mut self, eviction: EvictObjects) -> Evicted {
@@ -97,13 +94,12 @@ impl World {
     }
 }
 
-/// An eviction of these objects, or of all, until none is left.
-pub(crate) fn eviction(selected: &[&[u8]]) -> EvictObjects {
+/// An eviction of all objects.
+pub(crate) fn eviction() -> EvictObjects {
     EvictObjects {
         region: RegionId::default_region(),
         live_bytes: 0,
         protected: Vec::new(),
-        selected: selected.iter().map(|content| Digest::sha256(content)).collect(),
         forget_protected: false,
         divided_bytes: 0,
     }
@@ -276,19 +272,6 @@ fn a_use_counts_in_its_region_although_another_region_uses_the_image_more_often(
 }
 
 #[test]
-fn selected_objects_are_evicted_although_others_are_older() {
-    let (mut world, upstream) = with_one_upstream();
-    world.pull_image(upstream, "old", b"manifest 1", b"layer 1");
-    world.now.0 += HOUR;
-    world.pull_image(upstream, "new", b"manifest 2", b"layer 2");
-    world.now.0 += HOUR;
-    let eviction = eviction(&[b"manifest 2", b"layer 2", b"unknown"]);
-    let evicted = world.propose(Command::EvictObjects(eviction)).unwrap();
-    assert_eq!(evicted, Outcome::Evicted(Evicted { objects: 2, bytes: 17, is_complete: true }));
-    assert_eq!(world.live(), digests([b"manifest 1", b"layer 1"]).into_iter().collect());
-}
-
-#[test]
 fn a_base_layer_stays_while_an_image_of_any_repository_has_it() {
     const IMAGES: usize = 250;
     let (mut world, upstream) = with_one_upstream();
@@ -334,13 +317,13 @@ fn a_layer_goes_with_the_last_of_several_evicted_indexes() {
 }
 
 #[test]
-fn an_image_that_is_evicted_for_a_share_leaves_its_layers_to_older_images() {
+fn an_evicted_image_leaves_its_layers_to_an_older_one_that_stays() {
     let (mut world, upstream) = with_one_upstream();
     world.pull_image(upstream, "old", b"manifest 1", b"base");
     world.now.0 += 10;
     world.pull_image(upstream, "new", b"manifest 2", b"base");
     world.now.0 += HOUR;
-    world.propose(Command::EvictObjects(eviction(&[b"manifest 2"]))).unwrap();
+    world.evict_fully(0, &["old:1.0"]);
     assert_eq!(world.live(), digests([&b"manifest 1"[..], b"base"]).into_iter().collect());
     assert_eq!(world.paths(upstream, Some("old")).len(), 3);
 }
@@ -505,26 +488,6 @@ fn the_hit_ratio_is_close_to_that_of_an_ideal_lru_cache() {
 }
 
 #[test]
-fn a_preview_has_what_a_cleanup_removes_and_changes_nothing() {
-    let (mut world, upstream) = with_one_upstream();
-    world.pull_image(upstream, "old", b"manifest 1", b"large layer");
-    world.pull_image(upstream, "other", b"manifest 2", b"layer");
-    world.now.0 += 2 * HOUR;
-    world.pull_image(upstream, "new", b"manifest 3", b"layer");
-    let region = RegionId::default_region();
-    let rows = world.rows.clone();
-    let query =
-        PreviewQuery { group: GroupId(1), keep: Duration::from_secs(3600), region, at: Timestamp(world.now.0 + 1) };
-    let response = query::run(&world.rows, &Query::Preview(query), Revision(1_000)).unwrap();
-    let QueryResponse::Preview(preview) = response else { panic!("{response:?}") };
-    let images: Vec<_> = preview.images.iter().map(|image| (image.repository.as_str(), image.bytes)).collect();
-    // The shared layer stays, because another image refers to it.
-    assert_eq!((preview.entries, preview.objects, preview.is_complete), (6, 3, true));
-    assert_eq!(images, [("old", 21), ("other", 10)]);
-    assert!(world.rows == rows, "a preview changes nothing");
-}
-
-#[test]
 fn only_an_object_that_no_location_names_is_retired_on_request() {
     let (mut world, upstream) = with_one_upstream();
     world.pull(&by_digest(upstream, "a", b"layer"), b"layer", ContentKind::Blob);
@@ -674,7 +637,7 @@ fn check(world: &World) -> Result<(), TestCaseError> {
         let of_group = groups.entry(table::group_usage_key(&region, object.group)).or_default();
         of_group.bytes += object.size;
         of_group.unread_bytes += if object.is_unread { object.size } else { 0 };
-        let queue = table::group_queue(&region, object.group, object.is_unread);
+        let queue = table::group_queue(&region, object.group, table::QueueKind::of(&object));
         order.insert(table::eviction_key(&queue, EvictionPosition::used_at(object.last_used), object.kind, &digest));
         objects.insert(digest, object);
         usage.live_objects += 1;
@@ -716,23 +679,4 @@ proptest! {
         world.drop_invalidated();
         check(&world)?;
     }
-}
-
-#[test]
-fn a_preview_does_not_show_what_other_groups_have() {
-    let (mut world, upstream) = with_one_upstream();
-    world.pull_image(upstream, "old", b"manifest", b"large layer");
-    world.now.0 += 2 * HOUR;
-    let previewed = |world: &World| {
-        let region = RegionId::default_region();
-        let keep = Duration::from_secs(3600);
-        let query = Query::Preview(PreviewQuery { group: GroupId(1), keep, region, at: Timestamp(world.now.0 + 1) });
-        query::run(&world.rows, &query, Revision(1_000)).unwrap()
-    };
-    let alone = previewed(&world);
-    assert!(matches!(&alone, QueryResponse::Preview(preview) if preview.objects == 2), "{alone:?}");
-    let theirs = world.registry("other", "theirs");
-    let theirs = world.upstream(theirs, "a");
-    world.pull_image(theirs, "copy", b"manifest", b"large layer");
-    assert_eq!(previewed(&world), alone);
 }

@@ -222,8 +222,8 @@ fn duplicate_upstreams_are_refused_within_a_group() {
     let other = world.registry("other", "hub");
     world.upstream(one, "a");
     world.propose(create_upstream(one, upstream_with_account("a", 1, 1))).unwrap();
-    // The API contract defines duplicates by URL, user name and password, independent of the registry, the encryption
-    // and other settings.
+    // Duplicates are defined by URL, user name and password, independent of the registry, the encryption and other
+    // settings.
     let duplicate = |id: u64| Refusal::DuplicateUpstream(UpstreamId(id));
     world.assert_refused(create_upstream(two, anonymous_upstream("a")), duplicate(1));
     world.assert_refused(create_upstream(two, upstream_with_account("a", 1, 9)), duplicate(2));
@@ -270,7 +270,7 @@ fn an_account_is_recognised_by_the_id_under_a_former_key() {
     let registry = world.registry("default", "hub");
     world.propose(create_upstream(registry, upstream_with_account("a", 1, 1))).unwrap();
     let before = world.upstream_row(UpstreamId(1));
-    // The same user name and password, encrypted with a new key.
+    // The user name and password are unchanged, but encrypted with a new key.
     let mut again = upstream_with_account("a", 2, 2);
     world.propose(create_upstream(registry, again.clone())).unwrap();
     world.propose(Command::DeleteUpstream(UpstreamId(2))).unwrap();

@@ -85,7 +85,6 @@ fn command() -> impl Strategy<Value = Command> {
                 size: 1,
                 media_type: MediaType::octet_stream(),
                 kind: ContentKind::Manifest,
-                sha1: not_here.then_some([1; 20]),
                 // Digests that entries have.
                 children: (0..token % 3).map(|seed| child(&[seed as u8])).collect(),
                 unreadable: None,
@@ -134,7 +133,6 @@ fn command() -> impl Strategy<Value = Command> {
             region: RegionId::default_region(),
             live_bytes,
             protected: Vec::new(),
-            selected: Vec::new(),
             forget_protected: live_bytes == 8,
             divided_bytes: 0,
         })),
@@ -142,8 +140,8 @@ fn command() -> impl Strategy<Value = Command> {
             group: GroupId(1),
             settings: CleanupSettings { enabled: true, ..CleanupSettings::default() },
         }),
-        1 => Just(Command::BeginCleanup { group: GroupId(1), keep: None }),
-        1 => (1u64..60).prop_map(|run| Command::DropUnused { group: GroupId(1), run: FencingToken(run), confirmed: Timestamp(u64::MAX) }),
+        1 => Just(Command::EvictUnused { region: RegionId::default_region(), group: GroupId(1), protected: Vec::new(), confirmed: Timestamp(u64::MAX) }),
+        1 => (1u64..3).prop_map(|id| Command::DropUnused { group: GroupId(1), upstream: UpstreamId(id), unused_since: Timestamp(u64::MAX / 2), after: None }),
         1 => (entry(), 0u32..3, 1u64..3, 0..4).prop_map(|(entry, day, registry, series)| Command::RecordStatistics(vec![StatisticsRow {
             start: Day(day).start().0,
             series,

@@ -116,7 +116,6 @@ fn traffic_is_filtered_and_divided_by_group_registry_and_upstream() {
         (all(), vec![7]),
         (StatisticsQuery { by_group: true, ..all() }, vec![3, 4]),
         (StatisticsQuery { by_upstream: true, ..all() }, vec![5, 2]),
-        (StatisticsQuery { by_upstream: true, only_faults: true, ..all() }, vec![2]),
         (StatisticsQuery { group: Some(2), ..all() }, vec![4]),
         (StatisticsQuery { registry: Some(1), ..all() }, vec![3]),
         (StatisticsQuery { upstream: Some(1), ..all() }, vec![5]),

@@ -55,7 +55,9 @@ fn a_flood_of_stories_pushes_out_only_older_ones_of_its_group_and_cause() {
     let flood = |number: u64| Story { at: Timestamp(number), summary: "x".repeat(4000), ..sample(&number.to_string()) };
     let flood: Vec<_> = (0..4000).map(flood).collect();
     world.propose(Command::RecordStories(others.clone())).unwrap();
-    flood.chunks(50).for_each(|batch| drop(world.propose(Command::RecordStories(batch.to_vec())).unwrap()));
+    for batch in flood.chunks(50) {
+        world.propose(Command::RecordStories(batch.to_vec())).unwrap();
+    }
 
     let rows = world.rows.scan(Table::Stories, &[], None, usize::MAX).unwrap();
     let bytes = rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
@@ -75,7 +77,9 @@ fn clients_without_a_token_neither_push_out_nor_hide_the_stories_of_those_with_o
         ..Story::sample(&format!("id-{number}"), Timestamp(number))
     };
     let stories: Vec<_> = (0..4000).map(story).collect();
-    stories.chunks(50).for_each(|batch| drop(world.propose(Command::RecordStories(batch.to_vec())).unwrap()));
+    for batch in stories.chunks(50) {
+        world.propose(Command::RecordStories(batch.to_vec())).unwrap();
+    }
 
     assert!(find(&world, "(request id-0)").is_some());
     for (text, last_failures_since) in [("", None), ("alpine", None), ("", Some(Timestamp(0)))] {

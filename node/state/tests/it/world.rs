@@ -139,7 +139,7 @@ pub(crate) fn anonymous_upstream(host: &str) -> UpstreamSettings {
     UpstreamSettings::new(host, format!("https://{host}.example").parse().unwrap())
 }
 
-/// The same with credentials. `id` identifies the password, and `sealing` varies the ciphertext.
+/// Settings of an upstream with credentials. `id` identifies the password, and `sealing` varies the ciphertext.
 pub(crate) fn upstream_with_account(host: &str, id: u8, sealing: u8) -> UpstreamSettings {
     let password = sealed(sealing);
     let credentials = Credentials {
@@ -179,7 +179,7 @@ impl World {
         self.pull_manifest(entry, content, kind, &[]);
     }
 
-    /// The same for a manifest with these children.
+    /// Records an entry as downloaded from its upstream, with a manifest that references `children`.
     pub(crate) fn pull_manifest(&mut self, entry: &EntryRef, content: &[u8], kind: ContentKind, children: &[&[u8]]) {
         let child = |content: &&[u8]| Descriptor {
             digest: Digest::sha256(content),
@@ -224,7 +224,6 @@ impl World {
             size: content.len() as u64,
             media_type: MediaType::octet_stream(),
             kind,
-            sha1: Some([1; 20]),
             children: children.iter().map(child).collect(),
             unreadable: None,
             copied: false,

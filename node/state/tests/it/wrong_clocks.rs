@@ -8,7 +8,6 @@ use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::ContentQuery;
-use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
 use roadstead_state::read;
 
@@ -16,7 +15,6 @@ use crate::world::{World, by_digest, create_upstream, upstream_with_account};
 
 const NOW: Timestamp = Timestamp(1_800_000_000_000);
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
-const BEGIN_CLEANUP: Command = Command::BeginCleanup { group: GroupId(1), keep: None };
 
 /// A group whose cleanup policy was created while the clock showed `shown`.
 fn with_policy_from(shown: Timestamp) -> World {
@@ -37,20 +35,12 @@ fn new_rows_get_the_right_time_as_soon_as_the_clock_is_corrected() {
 
 #[test]
 fn a_cleanup_that_a_wrong_clock_has_scheduled_is_due() {
-    assert_eq!(with_policy_from(NOW).propose(BEGIN_CLEANUP), Err(Refusal::Changed));
-    let mut world = with_policy_from(NOW.after(YEAR));
-    world.now = NOW;
-    world.propose(BEGIN_CLEANUP).unwrap();
-}
-
-#[test]
-fn a_cleanup_that_was_abandoned_in_the_future_is_taken_over() {
-    let mut world = with_policy_from(NOW);
-    world.now = NOW.after(YEAR);
-    world.propose(BEGIN_CLEANUP).unwrap();
-    world.now = NOW;
-    assert!(world.configuration().cleanup_policies[0].may_begin(NOW));
-    world.propose(BEGIN_CLEANUP).unwrap();
+    for (shown, is_due) in [(NOW, false), (NOW.after(YEAR), true)] {
+        let mut world = with_policy_from(shown);
+        world.now = NOW;
+        world.clean();
+        assert_eq!(world.policy().last_run.is_some(), is_due);
+    }
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! The table of all endpoints. The router, the checks of roles, the OpenAPI document and the client are derived from it.
+//! The table of all endpoints. The router, the checks of roles, the OpenAPI document and the client are derived from
+//! it.
 //!
 //! An endpoint becomes a request once it has its ID and its fields:
 //!
@@ -26,11 +27,12 @@ use crate::schema::{UnknownKeys, schema_of};
 /// The media type of answers with one JSON object per line.
 pub const JSON_LINES: &str = "application/x-ndjson";
 
-/// Longest ID of a cache entry: the longest repository name and digest and the number of the upstream, in base64.
+/// The maximum length of a cache entry's ID. The ID is the base64 encoding of the upstream's ID, the repository name
+/// and the digest or tag.
 const ENTRY_ID_MAX: usize = 1024;
 
-/// An endpoint, with the types of the ID in its path, of the fields of its request, and of its response. `()` means that it has
-/// none, or that they have been given.
+/// An endpoint of the API. The type parameters are the ID in its path, the fields of its request, and its response.
+/// `Id` and `Fields` are `()` if the endpoint has none, or once their values have been set.
 #[derive(Debug)]
 #[must_use]
 pub struct Endpoint<Id, Fields, Response> {
@@ -39,7 +41,7 @@ pub struct Endpoint<Id, Fields, Response> {
     types: PhantomData<fn(Id, Fields) -> Response>,
 }
 
-/// An endpoint that has its ID and its fields, and can be sent.
+/// An endpoint whose path ID and request fields have been set, so that it can be sent.
 pub type Request<Response> = Endpoint<(), (), Response>;
 
 /// A response with one JSON object on each line, which reports the progress of long work.
@@ -63,33 +65,36 @@ impl<T: JsonSchema> JsonSchema for Lines<T> {
 /// The values that a request gives to the parameters of its endpoint.
 #[derive(Debug, Clone)]
 pub struct Arguments {
-    /// Empty if the path has none.
+    /// The value for `{id}` in the path. Empty if the path has no ID.
     pub id: String,
-    /// Sent in the query of a GET or DELETE request, and in the body of any other.
+    /// The names and values of the request fields. They are sent in the query of a GET or DELETE request, and in the
+    /// body of any other.
     pub fields: Vec<(String, Value)>,
 }
 
 /// The description of an endpoint, without its types.
 #[derive(Debug, Clone)]
 pub struct Operation {
-    /// Its name in the contract, such as `R1`.
+    /// The `operationId` in the OpenAPI document, such as `R1`. It is unique, and has no other meaning.
     pub id: &'static str,
     pub method: Method,
-    /// With `{id}` for a group or an object; `{*id}` matches slashes too.
+    /// The path template. `{id}` stands for the ID of a group or another object, and `{*id}` for an ID that may contain
+    /// slashes.
     pub path: &'static str,
     pub summary: &'static str,
-    /// The role that a caller needs in the group of the object.
+    /// The role that a caller needs in the group (tenant) that owns the addressed object.
     pub role: Role,
     /// Returns the schema of the parameters, which are in the query of a GET request and in the body of any other.
     pub request: Option<fn() -> Value>,
-    /// Parameters that are required although their type does not say so.
+    /// The names of the parameters that this endpoint requires although they are optional in the Rust type of the
+    /// request.
     pub required: &'static [&'static str],
     pub paginated: bool,
     /// The status of a successful answer.
     pub success: StatusCode,
     /// The schema of a successful answer, unless its status is 204.
     pub answer: fn(&mut SchemaGenerator) -> Schema,
-    /// Whether a parameter outside the path can name an object that does not exist.
+    /// Whether a query or body parameter refers to an object that may not exist, so that the response can be 404.
     pub names_object: bool,
     /// The media types of a successful answer.
     pub media_types: &'static [&'static str],
@@ -100,7 +105,7 @@ pub struct Parameter {
     pub name: String,
     pub location: ParameterLocation,
     pub required: bool,
-    /// With the description.
+    /// The JSON Schema of the parameter, including its description.
     pub schema: Value,
 }
 
@@ -108,7 +113,7 @@ pub struct Parameter {
 pub enum ParameterLocation {
     Path,
     Query,
-    /// In the body, or in the query if the body does not have it.
+    /// The parameter is read from the request body, or from the query if the body does not have it.
     Body,
 }
 
@@ -129,7 +134,7 @@ impl<Id, Fields: JsonSchema, Response: JsonSchema> Endpoint<Id, Fields, Response
             path,
             summary,
             role: Role::Reader,
-            // Only `()` has no size.
+            // `Fields` is `()`, the only zero-sized type used here, if the endpoint takes no fields.
             request: if size_of::<Fields>() == 0 { None } else { Some(schema_of::<Fields>) },
             required: &[],
             paginated: false,
@@ -141,27 +146,27 @@ impl<Id, Fields: JsonSchema, Response: JsonSchema> Endpoint<Id, Fields, Response
         Self { operation, arguments: Arguments { id: String::new(), fields: Vec::new() }, types: PhantomData }
     }
 
-    /// An endpoint that reads, for readers.
+    /// A `GET` endpoint. It requires the reader role.
     const fn get(id: &'static str, path: &'static str, summary: &'static str) -> Self {
         Self::new(id, Method::GET, path, summary)
     }
 
-    /// An endpoint that creates an object or starts an action, for maintainers.
+    /// A `POST` endpoint, which creates an object or starts an action. It requires the maintainer role.
     const fn post(id: &'static str, path: &'static str, summary: &'static str) -> Self {
         Self::new(id, Method::POST, path, summary).role(Role::Maintainer).success(StatusCode::CREATED)
     }
 
-    /// An endpoint that changes an object, for maintainers. Requires at least one parameter.
+    /// A `PATCH` endpoint, which changes an object. It requires the maintainer role and at least one parameter.
     const fn patch(id: &'static str, path: &'static str, summary: &'static str) -> Self {
         Self::new(id, Method::PATCH, path, summary).role(Role::Maintainer)
     }
 
-    /// An endpoint that replaces an object, for maintainers.
+    /// A `PUT` endpoint, which replaces an object. It requires the maintainer role.
     const fn put(id: &'static str, path: &'static str, summary: &'static str) -> Self {
         Self::new(id, Method::PUT, path, summary).role(Role::Maintainer)
     }
 
-    /// An endpoint that deletes an object, for maintainers.
+    /// A `DELETE` endpoint. It requires the maintainer role.
     const fn delete(id: &'static str, path: &'static str, summary: &'static str) -> Self {
         Self::new(id, Method::DELETE, path, summary).role(Role::Maintainer).success(StatusCode::NO_CONTENT)
     }
@@ -178,20 +183,20 @@ impl<Id, Fields: JsonSchema, Response: JsonSchema> Endpoint<Id, Fields, Response
         self
     }
 
-    /// Requires parameters that are optional in their type.
+    /// Marks these parameters as required, although they are optional in the Rust type of the request.
     const fn requires(mut self, required: &'static [&'static str]) -> Self {
         self.operation.required = required;
         self
     }
 
-    /// Responds with [`Lines`] while the work runs.
+    /// Declares that the endpoint streams its progress as JSON [`Lines`] while it works.
     const fn json_lines(mut self) -> Self {
         self.operation.success = StatusCode::OK;
         self.operation.media_types = &[JSON_LINES];
         self
     }
 
-    /// Responds with CSV on request.
+    /// Declares that the endpoint can respond with CSV as well as JSON.
     const fn also_csv(mut self) -> Self {
         self.operation.media_types = &["application/json", "text/csv"];
         self
@@ -228,7 +233,8 @@ impl<Id, Fields, Response> Endpoint<Id, Fields, Response> {
         self.unchecked_fields(json!(fields))
     }
 
-    /// Sets the fields from a JSON object, which only the server checks. For text that a user has typed, and the values of Terraform.
+    /// Sets the fields from a JSON object, without type checks: only the server validates them. This is for text that a
+    /// user has typed, and for values from Terraform.
     pub fn unchecked_fields(mut self, fields: Value) -> Endpoint<Id, (), Response> {
         if let Value::Object(fields) = fields {
             self.arguments.fields.extend(fields.into_iter().filter(|(_, value)| !value.is_null()));
@@ -236,7 +242,7 @@ impl<Id, Fields, Response> Endpoint<Id, Fields, Response> {
         self.retyped()
     }
 
-    /// Leaves all filters of a list out.
+    /// Completes the request for a list without setting any of its optional filter fields.
     pub fn unfiltered(self) -> Endpoint<Id, (), Response>
     where
         Fields: Default,
@@ -260,7 +266,7 @@ impl<Id, Fields, Response> Endpoint<Id, Fields, Response> {
     }
 }
 
-// The derived one would require the three types to be `Clone`.
+// Implemented by hand, because `#[derive(Clone)]` would require the three type parameters to be `Clone`.
 impl<Id, Fields, Response> Clone for Endpoint<Id, Fields, Response> {
     fn clone(&self) -> Self {
         Self { operation: self.operation.clone(), arguments: self.arguments.clone(), types: PhantomData }
@@ -268,7 +274,7 @@ impl<Id, Fields, Response> Clone for Endpoint<Id, Fields, Response> {
 }
 
 impl Operation {
-    /// Whether it has parameters in the body.
+    /// Whether the endpoint has parameters in the body.
     pub fn takes_body(&self) -> bool {
         self.request.is_some() && self.method != Method::GET
     }
@@ -278,7 +284,8 @@ impl Operation {
         self.names_object || self.path.contains('{')
     }
 
-    /// `/api/v4` ignores unknown parameters, as its contract requires.
+    /// How unknown parameters are treated. `/api/v4` ignores them, to be compatible with GitLab. Other endpoints reject
+    /// them.
     pub fn unknown_parameters(&self) -> UnknownKeys {
         if self.path.starts_with("/api/v4/") { UnknownKeys::Ignore } else { UnknownKeys::Reject }
     }
@@ -306,7 +313,7 @@ impl Operation {
         } else if self.path.contains("{*id}") {
             json!({ "type": "string", "maxLength": ENTRY_ID_MAX, "description": "The `id` of the entry in the list." })
         } else if self.path.contains("{id}") {
-            // The first start creates objects with the number 1, so that a sample call finds one.
+            // The example is 1, because the first start creates objects with that ID, so a sample call succeeds.
             json!({ "type": "integer", "minimum": 0, "maximum": i64::MAX, "examples": [1], "description": "The ID." })
         } else {
             return None;

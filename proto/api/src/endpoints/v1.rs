@@ -5,14 +5,14 @@ use roadstead_proto::configuration::token::Role;
 
 use super::{Endpoint, Lines};
 use crate::{
-    Activity, Adoption, AdoptionQuery, AuditQuery, Caller, ClaimRule, ClaimRuleSpec, Cluster, Expiry, Explanation,
+    Adoption, AdoptionQuery, AuditQuery, Caller, ClaimRule, ClaimRuleSpec, Cluster, Expiry, Explanation,
     ExplanationQuery, FullRegistry, FullRegistryFields, FullUpstream, Garbage, GarbageFields, GitLab, GitLabChange,
     Group, GroupName, GroupQuery, GroupSpec, IdentityProvider, IdentityProviderSpec, ImageDetails, ImageDetailsQuery,
     ImagePurgeFields, ImageQuery, Images, Link, LoginToken, NewToken, PullLimitUse, Pulled, PulledQuery, PurgedImage,
     Record, Refusals, Resealed, Rule, RuleChange, RuleList, RuleTrial, RuleTrialQuery, Savings, SavingsQuery,
     ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SigningKey, Storage, StorageQuery, Token, TokenSpec, Traffic,
-    TrafficFilter, TrafficQuery, UnlinkedUpstreamFields, Unused, UnusedQuery, UpstreamOrder, UpstreamSpec, Usage,
-    UsageQuery, WarmUpFields, WarmUpSpec, WarmedImage, Why, WhyQuery,
+    TrafficFilter, TrafficQuery, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery, WarmUpFields,
+    WarmUpSpec, WarmedImage, Why, WhyQuery,
 };
 
 // Groups, and the caller.
@@ -155,7 +155,7 @@ pub const REPLACE_GITLAB: Endpoint<(), GitLabChange, GitLab> =
 pub const DELETE_GITLAB: Endpoint<(), (), ()> =
     Endpoint::delete("I3-delete", "/api/v1/gitlab", "Stop accepting job tokens").role(Role::Admin);
 
-// Explanations of pulls.
+// Endpoints that explain where an image comes from, and why a pull failed.
 
 pub const EXPLAIN: Endpoint<(), ExplanationQuery, Explanation> =
     Endpoint::get("X1", "/api/v1/explain", "Explain where an image would come from, and who may pull it")
@@ -175,8 +175,6 @@ pub const SCRUB: Endpoint<(), (), Lines<Scrub>> =
     Endpoint::post("ST3", "/api/v1/storage/scrub", "Verify all stored objects, and fetch damaged ones again")
         .role(Role::Admin)
         .json_lines();
-pub const SHOW_UNUSED: Endpoint<(), UnusedQuery, Unused> =
-    Endpoint::get("ST4", "/api/v1/storage/unused", "Show what a cleanup policy would delete").may_be_missing();
 pub const TAKE_OVER_STORAGE: Endpoint<(), (), ()> =
     Endpoint::put("ST5", "/api/v1/storage/owner", "Take over an object store that belongs to another cluster")
         .role(Role::Admin)
@@ -218,7 +216,5 @@ pub const SHOW_PULL_LIMIT_USE: Endpoint<(), TrafficFilter, PullLimitUse> =
     Endpoint::get("TR3", "/api/v1/traffic/pull_limit", "Show who used the pull limits of upstreams").may_be_missing();
 pub const SHOW_REFUSALS: Endpoint<(), TrafficFilter, Refusals> =
     Endpoint::get("TR4", "/api/v1/traffic/refusals", "Show the pulls that each rule has refused").may_be_missing();
-pub const SHOW_ACTIVITY: Endpoint<(), (), Activity> =
-    Endpoint::get("AC1", "/api/v1/activity", "Show the current pulls and downloads of this gateway");
 pub const SHOW_CLUSTER: Endpoint<(), (), Cluster> =
     Endpoint::get("CL1", "/api/v1/cluster", "Show the regions, gateways and nodes of the cluster").role(Role::Admin);

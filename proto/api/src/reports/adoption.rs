@@ -6,67 +6,72 @@ use serde::{Deserialize, Serialize};
 use super::usage::UsageFormat;
 use crate::{Effect, GroupName, Time};
 
-/// Selects the pulls of the adoption report.
+/// Selects the pulls that the report on the adoption of hardened images covers.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct AdoptionQuery {
-    /// How many weeks it covers, up to today. Default: 4.
+    /// How many weeks the report covers, up to today. Default: 4.
     #[schemars(range(min = 1, max = 53))]
     pub weeks: Option<u64>,
     /// Filter by group.
     pub group_id: Option<GroupName>,
     /// Filter by registry.
     pub registry_id: Option<u64>,
-    /// The format. CSV has one line for each image to replace and principal. Default: JSON.
+    /// The format of the response. CSV has one line for each pair of a replaceable image and a client that pulled it.
+    /// Default: JSON.
     pub format: Option<UsageFormat>,
 }
 
 /// How many pulls use hardened images, and which images could be replaced.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Adoption {
-    /// The hardened upstreams in the registries of the selected groups.
+    /// The upstreams that are marked as sources of hardened images, in the virtual registries of the selected groups.
     pub hardened_upstreams: Vec<HardenedUpstream>,
-    /// The pulls of all weeks.
+    /// The pull counts over all weeks of the report.
     pub total: AdoptionCounts,
-    /// The oldest first. The last one ends today.
+    /// The pull counts of each week, oldest first. The last week ends today.
     pub weeks: Vec<AdoptionWeek>,
-    /// The team with the largest share of replaceable pulls first.
+    /// The pull counts of each team. The team with the largest share of pulls that could use a hardened image comes
+    /// first.
     pub teams: Vec<TeamAdoption>,
-    /// The requested images that have a counterpart, once for each registry, the most requested first.
+    /// The requested images that have a hardened equivalent, the most requested first. An image is listed once for each
+    /// virtual registry.
     pub images: Vec<ReplaceableImage>,
-    /// Images whose counterpart is still being looked up. They count as having none; ask again.
+    /// The number of images whose hardened equivalent is still being looked up. They count as having none until a later
+    /// request.
     pub unchecked_images: u64,
-    /// Images whose counterpart is unknown, because a hardened upstream failed to list its tags. They count as having none.
+    /// The number of images for which no hardened equivalent could be looked up, because an upstream failed to list its
+    /// tags. They count as having none.
     pub failed_images: u64,
-    /// False if a limit has cut the usage data or a list.
+    /// False if the report is partial, because the usage data or one of its lists exceeded a size limit.
     pub is_complete: bool,
 }
 
 impl Adoption {
-    /// The number of images to replace. One that is pulled through several registries counts once.
+    /// The number of images that could be replaced by a hardened one. An image that is pulled through several
+    /// registries counts once.
     pub fn image_count(&self) -> u64 {
         self.images.iter().map(|one| (one.upstream_id, &one.image, &one.tag)).collect::<HashSet<_>>().len() as u64
     }
 }
 
-/// An upstream that is marked as hardened.
+/// An upstream that is marked as a source of hardened images.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HardenedUpstream {
-    /// Its ID.
+    /// The ID of the upstream.
     pub id: u64,
-    /// Its name.
+    /// The name of the upstream.
     pub name: String,
-    /// When it was created.
-    pub created_at: Time,
 }
 
-/// Pulls by the kind of their image.
+/// Pull counts, split by whether the image is hardened or could be replaced by a hardened one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AdoptionCounts {
-    /// All pulls. A refused request for an image with a counterpart counts too: a client with a mirror then gets it elsewhere.
+    /// All pulls. This includes refused requests for images that have a hardened equivalent, because a client that uses
+    /// Roadstead as a mirror then pulls the image from the original registry.
     pub pulls: u64,
     /// Pulls from hardened upstreams.
     pub hardened_pulls: u64,
-    /// Pulls of other images that have a counterpart, refused or not.
+    /// Pulls of images that are not hardened but have a hardened equivalent, including refused pulls.
     pub replaceable_pulls: u64,
 }
 
@@ -86,72 +91,76 @@ pub struct AdoptionWeek {
 /// The pulls of a team.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TeamAdoption {
-    /// The group of the registries that it pulled from.
+    /// The group that owns the virtual registries that the team pulled from.
     pub group_id: u64,
-    /// The first part of the projects of its jobs, such as `shop`; else the principal, such as `token:ci`.
+    /// The name of the team. For CI jobs it is the first segment of the project path, such as `shop` for `shop/web`.
+    /// For other clients it is their identity, such as `token:ci`.
     pub name: String,
-    /// Its pulls of all weeks.
+    /// The team's pulls over all weeks of the report.
     pub total: AdoptionCounts,
-    /// Its pulls in each week of the report.
+    /// The team's pulls in each week of the report.
     pub weeks: Vec<AdoptionCounts>,
 }
 
-/// A pulled image that has a hardened counterpart.
+/// A pulled image that could be replaced by an equivalent hardened image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReplaceableImage {
-    /// The group of the registries that it was pulled from.
+    /// The group that owns the virtual registry that the image was pulled from.
     pub group_id: u64,
-    /// The registry that it was requested from.
+    /// The virtual registry that the image was requested from.
     pub registry_id: u64,
-    /// The upstream that it came from, or whose rule refused it.
+    /// The upstream that the image came from, or whose rule refused it.
     pub upstream_id: u64,
-    /// The repository.
+    /// The repository of the pulled image.
     pub image: String,
     /// The tag; null for pulls by digest.
     pub tag: Option<String>,
-    /// The image to use instead.
+    /// The hardened image to use instead.
     pub counterpart: Counterpart,
-    /// The counterpart as a rule of this registry names it; null if the registry does not have its upstream.
+    /// The name of the hardened image, as it would be written in a `replace` rule of this virtual registry. Null if the
+    /// registry does not use the upstream that has the hardened image.
     pub replacement: Option<String>,
-    /// Its pulls.
+    /// The number of pulls of the image.
     pub pulls: u64,
-    /// The requests for it that a rule refused.
+    /// The number of requests for the image that a rule refused.
     pub refused: u64,
-    /// When it was last requested.
+    /// When the image was last requested.
     pub last_pulled_at: Time,
-    /// The teams that pulled it, by name.
+    /// The names of the teams that pulled the image.
     pub teams: Vec<String>,
-    /// The principals that pulled it, the one with most pulls first.
+    /// The clients (tokens, CI jobs or anonymous) that pulled the image, the one with the most pulls first.
     pub principals: Vec<PrincipalPulls>,
 }
 
-/// An image at a hardened upstream.
+/// A hardened image that can replace a pulled image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Counterpart {
-    /// The hardened upstream.
+    /// The upstream that has the hardened image.
     pub upstream_id: u64,
-    /// The repository.
+    /// The repository of the hardened image.
     pub image: String,
-    /// The tag.
+    /// The tag of the hardened image.
     pub tag: String,
-    /// Whether it is a newer version, because the upstream lacks the requested one.
+    /// Whether the hardened image is a newer version than the pulled one, because its upstream lacks the requested
+    /// version.
     pub is_newer: bool,
 }
 
-/// The pulls of one image by one principal.
+/// The pulls of one image by one client identity (principal), such as a token or a CI job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PrincipalPulls {
-    /// The principal: `token:ci`, `job:group/project`, `anonymous`.
+    /// The identity of the client, such as `token:ci`, `job:group/project` or `anonymous`.
     pub principal: String,
-    /// Its team.
+    /// The team that the client's pulls are counted for.
     pub team: String,
-    /// Its pulls.
+    /// How often the client pulled the image.
     pub pulls: u64,
-    /// Its requests that a rule refused.
+    /// How many of the client's requests for the image a rule refused.
     pub refused: u64,
-    /// When it last requested the image.
+    /// When the client last requested the image.
     pub last_pulled_at: Time,
-    /// The rule of the registry that refuses or replaces the image for it, or else warns of it. Absent without one, and in a trial.
+    /// The rule of the virtual registry that refuses or replaces the image for this client, or else one that warns of
+    /// it. Absent if there is no such rule, and when a new rule is tested against past pulls.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rule: Option<AppliedRule>,
 }
@@ -161,54 +170,56 @@ pub struct PrincipalPulls {
 pub struct AppliedRule {
     /// `deny`, `replace` or `warn`.
     pub effect: Effect,
-    /// When it begins; null if it is in force.
+    /// When the rule takes effect; null if it is already in force.
     pub from: Option<Time>,
-    /// The image that it answers with or recommends.
+    /// The image that the rule serves or recommends instead of the requested one.
     pub instead: Option<String>,
 }
 
-/// A rule to try on past pulls.
+/// A request to test a new rule against past pulls, without adding it.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct RuleTrialQuery {
     /// The rule that would be added, as text.
     #[schemars(extend("examples" = ["deny library/python"]))]
     pub rule: String,
-    /// How many days it covers, up to today. Default: 28.
+    /// How many days of past pulls are examined, up to today. Default: 28.
     #[schemars(range(min = 1, max = 371))]
     pub days: Option<u64>,
 }
 
-/// The pulls that an additional rule would have refused at an upstream, or applied to at a registry.
+/// The result of testing a new rule against past pulls. For an upstream, it counts the pulls that the rule would have
+/// refused. For a virtual registry, it counts those that the rule would have applied to.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RuleTrial {
-    /// How many days it covers.
+    /// How many days of past pulls were examined.
     pub days: u64,
-    /// All pulls from the upstream or the registry in that time.
+    /// All pulls from the upstream or the virtual registry in the examined days, whether or not the rule matches them.
     pub upstream_pulls: u64,
-    /// The pulls that the rule would have refused or applied to.
+    /// The number of pulls that the tested rule would have refused or applied to.
     pub pulls: u64,
-    /// How many principals made them.
+    /// How many clients (tokens, CI jobs or anonymous) the tested rule would have affected.
     pub principals: u64,
-    /// How many teams made them.
+    /// How many teams the tested rule would have affected.
     pub teams: u64,
-    /// How many images they were for.
+    /// How many images the tested rule would have affected.
     pub images: u64,
-    /// The last of them; null if there is none.
+    /// The time of the last pull that the tested rule would have affected; null if there is none.
     pub last_pulled_at: Option<Time>,
-    /// These pulls by principal and image, the most frequent first.
+    /// The pulls that the tested rule would have affected, by client and image, the most frequent first.
     pub refused: Vec<DeniedImage>,
-    /// Whether groups that the caller cannot see use the upstream too. The rule would apply to them, and their pulls are left out.
+    /// Whether the upstream is also used by groups that the caller cannot see. The rule would apply to their pulls too,
+    /// but those pulls are not counted here.
     pub has_other_groups: bool,
-    /// False if a limit has cut the usage data or the list.
+    /// False if the result is partial, because the usage data or the list of affected pulls exceeded a size limit.
     pub is_complete: bool,
 }
 
-/// The pulls of one image by one principal that a rule would have refused.
+/// The pulls of one image by one client that a tested rule would have refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeniedImage {
-    /// The group of the registries that it was pulled from.
+    /// The group that owns the virtual registries that the image was pulled from.
     pub group_id: u64,
-    /// The repository.
+    /// The repository of the pulled image.
     pub image: String,
     /// The tag; null for pulls by digest.
     pub tag: Option<String>,
@@ -217,7 +228,8 @@ pub struct DeniedImage {
 }
 
 impl RuleTrial {
-    /// The result in one sentence, without its full stop. `counted` formats a number with its noun.
+    /// The result of testing a rule against past pulls, as one sentence without its full stop. `counted` formats a
+    /// number with its noun, such as "3 days".
     pub fn summary(&self, effect: Effect, counted: impl Fn(u64, &str) -> String) -> String {
         let verb = match effect {
             Effect::Deny => "refused",
@@ -239,5 +251,5 @@ impl RuleTrial {
     }
 }
 
-/// Belongs to every rule that denies.
+/// The warning that is shown when a user adds a `deny` rule.
 pub const MIRRORS_GO_PAST: &str = "A client that uses Roadstead as a mirror falls back to the original registry after a refusal. To keep the image from such clients, replace it instead.";

@@ -9,66 +9,69 @@ use crate::iso8601;
 /// An audit record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Record {
-    /// When it was recorded (ISO 8601, UTC).
+    /// When the record was written (ISO 8601, UTC).
     pub at: String,
-    /// The gateway that recorded it.
+    /// The gateway that wrote the record.
     pub gateway: String,
-    /// The request ID.
+    /// The ID of the HTTP request that caused the record.
     pub request_id: String,
-    /// The principal.
+    /// Who made the request, such as a token, a CI job or a person.
     pub principal: PrincipalLine,
-    /// The group of the registry or object; null if none.
+    /// The group that owns the virtual registry of the pull, or the changed object; null if there is none.
     pub group_id: Option<u64>,
-    /// How many equal pulls or changes this record stands for. The other fields are those of the last. Absent for a single one.
+    /// How many identical pulls or changes were merged into this record. The other fields describe the last of them.
+    /// Absent for a single event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
-    /// When the first of them was recorded (ISO 8601, UTC).
+    /// If several events were merged into this record, the time of the first one (ISO 8601, UTC).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_at: Option<String>,
-    /// Whether the stored file of this record may have been changed or forged.
+    /// Whether the file that holds this record could not be verified, so that the record may have been changed or
+    /// forged.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unverified: bool,
-    /// What happened.
+    /// The details of the pull or change that was recorded.
     #[serde(flatten)]
     pub body: RecordBody,
 }
 
-/// What happened.
+/// The details of an audit record: a pull or a change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum RecordBody {
-    /// A pull.
+    /// A request for a manifest or a blob.
     Pull(PullLine),
-    /// A change, or a refused attempt at one.
+    /// A change, such as the update of an upstream, or a refused attempt at one.
     Change(ChangeLine),
 }
 
-/// A principal.
+/// Who made a recorded request: a token, a CI job, a person, an anonymous client, or Roadstead itself.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PrincipalLine {
     /// `token`, `job`, `person`, `anonymous`, or `system` for actions of Roadstead itself.
     pub kind: String,
     /// The ID of the token; null for other kinds.
     pub id: Option<u64>,
-    /// Its name.
+    /// The name of the token, CI job or person.
     pub name: String,
-    /// What identifies a person: `sub` and issuer, as in `42 at https://gitlab.example.com`. Absent for other kinds.
+    /// For a person, the OpenID Connect `sub` claim and its issuer, as in `42 at https://gitlab.example.com`. Absent
+    /// for other kinds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
 }
 
-/// A pull.
+/// The details of a pull in an audit record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PullLine {
-    /// The virtual registry.
+    /// The ID of the virtual registry that the client pulled from.
     pub registry_id: u64,
     /// `manifest` or `blob`.
     pub operation: String,
     /// `GET` or `HEAD`.
     pub method: String,
-    /// The repository; `*` if the record stands for pulls of several.
+    /// The requested repository; `*` if pulls from several repositories were merged into this record.
     pub image: String,
-    /// The requested tag or digest; `*` for several.
+    /// The requested tag or digest; `*` if pulls of several were merged into this record.
     pub reference: String,
     /// The digest in the response.
     pub digest: Option<String>,
@@ -78,7 +81,7 @@ pub struct PullLine {
     /// The text of the `Warning` header, by which a rule has told the client something about the image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
-    /// The upstream of the content.
+    /// The ID of the upstream that the content came from.
     pub upstream_id: Option<u64>,
     /// The name of the upstream.
     pub upstream: Option<String>,
@@ -93,65 +96,71 @@ pub struct PullLine {
     pub bytes: u64,
     /// Milliseconds from the request to this record.
     pub duration_ms: u64,
-    /// Whether the body continues, and another record follows.
+    /// Whether the response body was still being sent when this record was written. Another record of the same request
+    /// then follows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_partial: bool,
     /// The IP address of the client.
     pub client: Option<String>,
 }
 
-/// A change.
+/// The details of a change in an audit record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChangeLine {
     /// The action, such as `upstream.update`.
     pub action: String,
-    /// The object of the action.
+    /// The object that the action was applied to, such as an upstream or a token.
     pub object: ObjectLine,
-    /// The upstream and the registry of a link, or the registry of a new upstream. Absent for other objects.
+    /// Other objects that the change concerns. A change of the link between an upstream and a virtual registry lists
+    /// both. The creation of an upstream lists the upstream's registry. Absent otherwise.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub related: Vec<ObjectLine>,
-    /// The names of the fields that changed. For a refused change or a test, those of the request.
+    /// The names of the fields that changed. For a refused change or a connection test, the names of the fields in the
+    /// request.
     pub fields: Vec<String>,
     /// The old and new values of the fields that changed. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<FieldChange>,
-    /// The rules of a registry, an upstream or GitLab that the change adds and removes. Absent if there are none.
+    /// The rules that the change adds to or removes from a virtual registry, an upstream or the GitLab settings. Absent
+    /// if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules: Option<RuleChanges>,
     /// `ok`, or the reason of the failure.
     pub outcome: String,
 }
 
-/// Stands for the value of a password.
+/// Replaces the value of a password in audit records.
 pub const HIDDEN: &str = "(hidden)";
 
-/// A field before and after a change. A password is `(hidden)`, and certificates are their SHA-256.
+/// The values of a field before and after a change. A password is shown as `(hidden)`, and a certificate as its SHA-256
+/// hash.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct FieldChange {
-    /// Its name, such as `on_error`.
+    /// The name of the changed field, such as `on_error`.
     pub field: String,
-    /// The value before; null if it had none.
+    /// The value before the change; null if the field had none.
     pub old: Option<String>,
-    /// The value after; null if it has none.
+    /// The value after the change; null if the field has none.
     pub new: Option<String>,
 }
 
-/// Bounds the size of a record that changes no access.
+/// An audit record lists at most this many added `warn` rules, and as many removed ones. Such rules do not change who
+/// may pull what, so the lists can be truncated to bound the record's size.
 const WARNINGS_MAX: usize = 10;
 
 /// The difference between two lists of rules. A rule whose reason has changed is in both lists.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct RuleChanges {
-    /// The added rules, such as `deny library/python:2*`. Of `warn` rules, only the first ten.
+    /// The added rules, such as `deny library/python:2*`. At most ten `warn` rules are listed.
     pub added: Vec<String>,
-    /// The removed rules. Of `warn` rules, only the first ten.
+    /// The removed rules. At most ten `warn` rules are listed.
     pub removed: Vec<String>,
-    /// How many further `warn` rules are added or removed.
+    /// How many added or removed `warn` rules were left out of the two lists.
     pub more: u64,
 }
 
 impl RuleChanges {
-    /// `None` if both lists have the same rules.
+    /// Compares two lists of rules. `None` if both have the same rules.
     pub fn between<T: PartialEq>(
         before: &[T],
         after: &[T],
@@ -169,25 +178,25 @@ impl RuleChanges {
     }
 }
 
-/// An object of the configuration.
+/// The object that a recorded change concerns, such as an upstream or a token.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ObjectLine {
-    /// Its type, such as `upstream`.
+    /// The type of the object, such as `upstream`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Its ID.
+    /// The ID of the object.
     pub id: Option<u64>,
-    /// Its name.
+    /// The name of the object.
     pub name: Option<String>,
 }
 
 impl PrincipalLine {
-    /// Roadstead itself, for what it does without a request.
+    /// The identity under which Roadstead records the actions that it takes on its own, without a request.
     pub fn system() -> Self {
         Self { kind: "system".to_owned(), ..Self::default() }
     }
 
-    /// A short form: `token:ci`, `anonymous`.
+    /// The kind and the name as one short text, such as `token:ci` or `anonymous`.
     pub fn short(&self) -> String {
         if self.name.is_empty() { self.kind.clone() } else { format!("{}:{}", self.kind, self.name) }
     }

@@ -1,18 +1,17 @@
-//! The audit log in words, with one row for each pull or change. The page, its CSV and `roadstead audit` show the same rows.
+//! Turns audit records into readable rows, one for each pull or configuration change. The web interface, its CSV export
+//! and `roadstead audit` show the same rows.
 
-use std::time::Duration;
+use roadstead_proto::limits;
 
 use super::audit::{ChangeLine, FieldChange, HIDDEN, PullLine, Record, RecordBody, RuleChanges};
 
-/// How long after a request another one of the same client can continue its pull.
-const SAME_PULL: Duration = Duration::from_secs(60);
-
-/// A change, or the requests for manifests that make up one pull: for a tag, its index, and the image of one platform.
+/// One row of the audit log: a configuration change, or one pull. A pull can consist of several manifest requests: for
+/// the tag, for its index, and for the image of one platform.
 #[derive(Debug, Clone)]
 pub struct AuditRow {
-    /// Oldest first, and never empty.
+    /// The audit records that make up the row, oldest first. Never empty.
     records: Vec<Record>,
-    /// Whether the client has gone on to the layers.
+    /// Whether the client has begun to download layers. Later requests for manifests then belong to a new pull.
     is_closed: bool,
 }
 
@@ -30,14 +29,17 @@ fn pull_of(record: &Record) -> Option<&PullLine> {
 }
 
 impl AuditRow {
-    /// Records and rows are newest first. Delivered layers get no row.
+    /// Groups audit records into rows. Both the records and the rows are ordered newest first. Successful requests for
+    /// layers get no row.
     pub fn all(records: &[Record]) -> Vec<Self> {
         let mut rows: Vec<Self> = Vec::new();
         for record in records.iter().rev() {
             if let Some(pull) = pull_of(record) {
                 let mut open = rows.iter_mut().rev().filter(|row| row.is_open_for(record, pull));
                 if pull.operation == "blob" && !pull.has_failed() {
-                    open.for_each(|row| row.is_closed = true);
+                    for row in open {
+                        row.is_closed = true;
+                    }
                     continue;
                 }
                 if let Some(row) = open.find(|row| row.first().count == record.count && row.continues_with(pull)) {
@@ -59,7 +61,7 @@ impl AuditRow {
         !self.is_closed
             && pull_of(first).is_some_and(is_same)
             && first.principal == record.principal
-            && first.time().zip(record.time()).is_some_and(|(first, next)| next.distance(first) <= SAME_PULL)
+            && first.time().zip(record.time()).is_some_and(|(first, next)| next.distance(first) <= limits::SAME_PULL)
     }
 
     fn continues_with(&self, next: &PullLine) -> bool {
@@ -84,7 +86,7 @@ impl AuditRow {
         &self.records[0]
     }
 
-    /// The requests of a pull. Empty for a change.
+    /// The HTTP requests that make up this row's pull. Empty if the row is a configuration change.
     pub fn pulls(&self) -> impl Iterator<Item = &PullLine> {
         self.records.iter().filter_map(pull_of)
     }
@@ -96,12 +98,12 @@ impl AuditRow {
         }
     }
 
-    /// A token by its name, and other principals with their kind.
+    /// Describes the principal: a token by its name alone, and any other principal by its kind and name.
     pub fn who(&self) -> String {
         let principal = &self.first().principal;
         match (principal.kind.as_str(), &principal.subject) {
             ("token", _) => principal.name.clone(),
-            // The name of a GitLab job contains its kind: `shop/web job 1106`.
+            // The name of a GitLab job already contains the word "job", as in `shop/web job 1106`.
             ("job", None) if principal.name.contains(" job ") => principal.name.clone(),
             ("system", _) => "Roadstead".to_owned(),
             (kind, Some(subject)) => format!("{kind} {} ({subject})", principal.name),
@@ -127,12 +129,13 @@ impl AuditRow {
         [verb, name, (rest + &times.unwrap_or_default()).trim_start().to_owned()]
     }
 
-    /// The whole phrase.
+    /// What happened, as one text: the three parts of `phrase`, joined.
     pub fn what(&self) -> String {
         self.phrase().into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
     }
 
-    /// The values and rules that a change has set, or what a rule did to a pull.
+    /// Details for display. For a configuration change, these are the values and rules that it set. For a pull, they
+    /// name the image that a rule replaced, or the warning that the client got.
     pub fn details(&self) -> Vec<String> {
         match &self.first().body {
             RecordBody::Pull(pull) => {
@@ -162,7 +165,8 @@ impl AuditRow {
                 (401 | 403, _) => "denied".to_owned(),
                 (status, _) if pull.has_failed() => format!("{status}, failed"),
                 (_, Some(pull)) => format!("from {}", pull.upstream.as_deref().unwrap_or("an upstream")),
-                // The record has no host, so only the upstream tells `dhi.io/python` from `python`.
+                // The text names the upstream because the audit record has no registry host. Only the upstream
+                // distinguishes `dhi.io/python` from Docker Hub's `python`.
                 (_, None) if let Some(upstream) = &pull.upstream => format!("from the cache of {upstream}"),
                 (_, None) => "from the cache".to_owned(),
             },

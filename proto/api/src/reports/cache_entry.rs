@@ -1,6 +1,5 @@
 use roadstead_proto::cache::entry::CachedEntry;
 use roadstead_proto::configuration::registry::GroupId;
-use roadstead_proto::image::digest::encode_hex;
 use roadstead_proto::limits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,33 +10,33 @@ use crate::entry_id::entry_id;
 /// One cached answer of one upstream: a manifest under a tag, a manifest under a digest, or a blob.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CacheEntry {
-    /// Opaque ID.
+    /// The opaque ID of the cache entry.
     pub id: String,
-    /// The group of the upstream.
+    /// The ID of the group (tenant) that owns the upstream.
     pub group_id: u64,
-    /// The upstream.
+    /// The ID of the upstream that the entry was fetched from.
     pub upstream_id: u64,
-    /// When the upstream last confirmed it.
+    /// When the upstream last confirmed that the entry is current.
     pub upstream_checked_at: Time,
-    /// Always null.
+    /// Always null. The field exists for compatibility with GitLab's API.
     pub file_md5: Option<String>,
-    /// SHA-1 of a manifest; null for a blob, and if it is not stored in this region.
+    /// Always null. The field exists for compatibility with GitLab's API.
     pub file_sha1: Option<String>,
     /// Size in bytes; 0 for a tag whose manifest was deleted.
     pub size: u64,
     /// Path below the upstream's URL, without a leading slash.
     pub relative_path: String,
-    /// Its media type.
+    /// The media type of the cached manifest or blob.
     pub content_type: Option<String>,
     /// The `ETag` that the upstream sent for a tag.
     pub upstream_etag: Option<String>,
-    /// When it was first cached.
+    /// When the entry was first cached.
     pub created_at: Time,
     /// When the tag last changed its digest.
     pub updated_at: Time,
-    /// Number of downloads.
+    /// How often the entry was downloaded.
     pub downloads_count: u64,
-    /// When it was last downloaded; null if never.
+    /// When the entry was last downloaded; null if never.
     pub downloaded_at: Option<Time>,
 }
 
@@ -47,8 +46,9 @@ pub struct CacheEntryQuery {
     /// Filter by `relative_path` (substring match). A leading slash is allowed.
     #[schemars(length(max = limits::REPOSITORY_NAME_MAX))]
     pub search: Option<String>,
-    /// List the reserved tags instead: those that the upstream delivered before its cache was purged, or its URL or user name
-    /// changed. No lower upstream is asked for them until their entries are deleted. GitLab does not have this parameter.
+    /// List the reserved tags instead. A tag is reserved if the upstream delivered it before the upstream's cache was
+    /// purged, or its URL or user name changed. Upstreams with a lower priority are not asked for such a tag until its
+    /// entry is deleted. GitLab does not have this parameter.
     pub reserved: Option<bool>,
 }
 
@@ -56,14 +56,13 @@ impl CacheEntry {
     pub fn new(group: GroupId, cached: &CachedEntry) -> Self {
         let CachedEntry { entry, content, usage, .. } = cached;
         let content = content.as_ref();
-        let sha1 = content.and_then(|content| content.sha1);
         Self {
             id: entry_id(entry),
             group_id: group.0,
             upstream_id: entry.upstream.0,
             upstream_checked_at: cached.checked_at.into(),
             file_md5: None,
-            file_sha1: sha1.map(|sha1| encode_hex(&sha1)),
+            file_sha1: None,
             size: content.map_or(0, |content| content.size),
             relative_path: entry.relative_path(cached.kind),
             content_type: content.map(|content| content.media_type.as_str().to_owned()),

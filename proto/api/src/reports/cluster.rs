@@ -8,33 +8,36 @@ pub const OTHER_OWNER: &str = "the object store belongs to another cluster, so n
     its backup (`roadstead serve --restore`, `roadstead cluster restore`); if it is gone for good, run `roadstead cache take-over`; if it still \
     runs, use another bucket or prefix";
 
-/// The cluster, as the gateway that answers sees it.
+/// The state of the cluster, as seen by the gateway that served this request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Cluster {
-    /// The gateway that answers.
+    /// The name of the gateway that served this request.
     pub gateway: String,
-    /// Whether a leader of the metadata nodes answers. If not, changes are refused, and `gateways` is the last known list.
+    /// Whether the raft leader of the metadata nodes is reachable. If not, configuration changes are refused, and
+    /// `gateways` is the last known list.
     pub has_leader: bool,
-    /// The region of that gateway, then the other regions that have a gateway.
+    /// The regions that have a gateway. The region of the gateway that served this request comes first.
     pub regions: Vec<Region>,
     /// The connected gateways, by name. One that stops answering leaves the list after some seconds.
     pub gateways: Vec<ClusterGateway>,
-    /// The metadata nodes, or only those that this gateway is configured with if no node lists them. Empty if the metadata is in its own process.
+    /// The nodes that store the metadata. If no node returns the member list, only the nodes in this gateway's
+    /// configuration are listed. Empty if the gateway keeps the metadata in its own process.
     pub nodes: Vec<ClusterNode>,
-    /// Clocks that differ from the others, each as a sentence.
+    /// One warning for each clock that differs from the other clocks in the cluster.
     pub wrong_clocks: Vec<String>,
 }
 
 /// A region and its object store. Only the gateways of a region know its limit and its state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Region {
-    /// Its name.
+    /// The name of the region.
     pub name: String,
-    /// Bytes in the store; null if no node answers.
+    /// Bytes in the region's object store; null if no metadata node is reachable.
     pub used_bytes: Option<u64>,
-    /// What the store may take; null without a limit, and for other regions.
+    /// The size limit of the object store in bytes; null without a limit, and for regions other than this gateway's.
     pub limit_bytes: Option<u64>,
-    /// From this size on, the images that were unused for longest are deleted; null as `limit_bytes`.
+    /// When the object store reaches this size, the least recently used images are deleted. Null whenever `limit_bytes`
+    /// is null.
     pub eviction_bytes: Option<u64>,
     /// No image that was used after this time has been evicted; null before the first eviction.
     pub evicted_until: Option<Time>,
@@ -42,7 +45,8 @@ pub struct Region {
     pub is_full: bool,
     /// Whether writes to the store fail; false for other regions.
     pub is_failing: bool,
-    /// Whether the store belongs to another cluster or region, so that nothing is stored; false for other regions.
+    /// Whether the object store belongs to another cluster or region, so that nothing is cached in it. Always false for
+    /// regions other than this gateway's.
     pub has_other_owner: bool,
     /// The backups of the metadata in the store; null if they are turned off, and for other regions.
     pub backups: Option<Backups>,
@@ -51,54 +55,55 @@ pub struct Region {
 /// The backups of the metadata in the object store of a region.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Backups {
-    /// When the newest one began; null without one.
+    /// When the newest backup began; null if there is no backup.
     pub newest_at: Option<Time>,
-    /// Whether two in a row are missing.
+    /// Whether the last two scheduled backups are both missing.
     pub is_overdue: bool,
 }
 
 /// A connected gateway.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterGateway {
-    /// Its name.
+    /// The name of the gateway.
     pub name: String,
-    /// Its region.
+    /// The region that the gateway runs in.
     pub region: String,
-    /// The version of Roadstead that it runs.
+    /// The version of Roadstead that the gateway runs.
     pub version: String,
-    /// Whether it is shutting down.
+    /// Whether the gateway is shutting down.
     pub is_draining: bool,
-    /// Running downloads.
+    /// The number of downloads that the gateway is running.
     pub downloads: u64,
-    /// Running client requests.
+    /// The number of client requests that the gateway is serving.
     pub requests: u64,
-    /// What its disk tier takes.
+    /// Bytes in the gateway's local disk cache.
     pub disk_bytes: u64,
-    /// What its disk tier may take; null without one.
+    /// The size limit of the gateway's local disk cache in bytes; null if it has no disk cache.
     pub disk_limit_bytes: Option<u64>,
-    /// When its certificate for the cluster expires; null without TLS.
+    /// When the gateway's certificate for mutual TLS within the cluster expires; null without TLS.
     pub certificate_expires_at: Option<Time>,
-    /// The age of its last report when the leader passed it on, in milliseconds.
+    /// The age of the gateway's last status report in milliseconds, at the time when the raft leader forwarded it.
     pub last_report_ago_ms: u64,
 }
 
-/// A metadata node, which was called for this answer.
+/// A node of the raft group that stores the metadata. The gateway queries each node to build this response.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterNode {
-    /// `host:port`.
+    /// The address of the node, as `host:port`.
     pub address: String,
-    /// Whether it is the leader, and a majority of the voters confirms that.
+    /// Whether the node is the leader, and a majority of the voters confirms that.
     pub is_leader: bool,
-    /// Whether it has a vote; null if no node lists it as a member.
+    /// Whether the node has a vote in the raft group; null if no node lists it as a member.
     pub is_voter: Option<bool>,
-    /// The version of Roadstead that it runs; null if unknown.
+    /// The version of Roadstead that the node runs; null if unknown.
     pub version: Option<String>,
-    /// What keeps it from working although it answers, such as a full disk; null if nothing does.
+    /// A problem that keeps the node from working although it responds, such as a full disk; null if there is none.
     pub problem: Option<String>,
-    /// By how many changes it is behind the most recent node; null without an answer.
+    /// By how many changes the node lags behind the most up-to-date node; null if it did not respond.
     pub lag: Option<u64>,
-    /// Milliseconds until its answer; null without one, or if this gateway is not configured with its address.
+    /// The node's response time in milliseconds; null if it did not respond, or if its address is not in this gateway's
+    /// configuration.
     pub response_ms: Option<u64>,
-    /// Why it did not answer; null if it did.
+    /// Why the node did not respond; null if it did.
     pub error: Option<String>,
 }

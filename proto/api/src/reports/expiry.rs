@@ -10,10 +10,11 @@ pub struct Expiry {
     pub kind: String,
     /// The name of the token, or the setting that contains the certificate.
     pub name: String,
-    /// The group of the token or upstream; null for a file of the gateway that answers.
+    /// The group that owns the token or the upstream; null for a certificate file of the gateway that served this
+    /// request.
     pub group_id: Option<u64>,
-    /// When it expires. Of several certificates, the earliest time.
+    /// When the certificate or token expires. If a setting contains several certificates, this is the earliest expiry.
     pub expires_at: Time,
-    /// Whole days until then; negative after it.
+    /// Whole days until the expiry; negative once it has passed.
     pub days_left: i64,
 }

@@ -8,51 +8,54 @@ use crate::{Role, Rule, Time, UpstreamFailure};
 /// The predicted outcome of a pull.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Explanation {
-    /// The virtual registry.
+    /// The ID of the virtual registry that the image is pulled through.
     pub registry_id: u64,
     /// The image, as given in the request.
     pub image: String,
-    /// The repository that a pull gets. After a replacement, it is not the requested one.
+    /// The repository that a pull gets. It differs from the requested one if a rule replaces the image.
     pub repository: String,
     /// The tag or digest.
     pub reference: String,
     #[serde(flatten)]
     pub by_rules: RuleOutcome,
-    /// What would happen, up to the first request to an upstream.
+    /// The steps that a pull would take, up to its first request to an upstream.
     pub steps: Vec<Step>,
-    /// Why the rules deny the pull; null if they allow an upstream.
+    /// Why the rules deny the pull; null if they allow it from at least one upstream.
     pub refused: Option<String>,
     /// The digest of the manifest that a pull gets; null if unknown.
     pub digest: Option<String>,
     /// The size of the manifest in bytes; null if unknown.
     pub size: Option<u64>,
-    /// Its media type; null if unknown.
+    /// The media type of the manifest; null if unknown.
     pub media_type: Option<String>,
     /// Whether the cached copy may be served.
     pub freshness: Freshness,
     /// When the upstream last confirmed the tag; null without a cached tag.
     pub checked_at: Option<Time>,
-    /// When the cached copy stops being fresh; null if never, if there is none, or if it is stale before its time.
+    /// When the cached copy stops being fresh. Null if it stays fresh forever, if nothing is cached, or if the copy
+    /// became stale before the end of its TTL.
     pub fresh_until: Option<Time>,
-    /// The upstream of the cached copy; null without a usable one.
+    /// The ID of the upstream that the cached copy came from; null if there is no usable copy.
     pub answered_by: Option<u64>,
     /// The upstream that a pull would ask first; null if it would ask none.
     pub asked_first: Option<u64>,
     /// Whether the manifest is in the object store of this region.
     pub stored: bool,
-    /// Whether it is only in the object store of another region.
+    /// Whether the manifest is stored only in the object store of another region.
     pub stored_elsewhere: bool,
-    /// What is stored of the image. For an index, of each of its images whose manifest is stored.
+    /// How much of the image is stored. For an index, there is one item for each platform whose manifest is stored.
     pub stored_images: Vec<StoredImage>,
     /// The upstreams in the order they are asked.
     pub upstreams: Vec<ExplainedUpstream>,
-    /// Whether a pull needs a token, by the settings of the registry and the gateway.
+    /// Whether a pull needs a token, according to the settings of the registry and the gateway.
     pub needs_token: bool,
-    /// The principals that may pull; null below the maintainer role.
+    /// The tokens and CI jobs that may pull the image; null unless the caller is a maintainer or an admin.
     pub who_may_pull: Option<Vec<PermittedPuller>>,
-    /// The story of the last failed request of the past 24 hours for the image or one of its blobs; null below the maintainer role.
+    /// The record of the last request for the image or one of its blobs that failed in the past 24 hours; null unless
+    /// the caller is a maintainer or an admin.
     pub last_failure: Option<Story>,
-    /// Who deleted the image from the cache in the past 24 hours, if it is still absent; null below the maintainer role.
+    /// Who deleted the image from the cache in the past 24 hours, if it has not been cached again; null unless the
+    /// caller is a maintainer or an admin.
     pub deletion: Option<Deletion>,
 }
 
@@ -62,7 +65,8 @@ pub struct Explanation {
 pub struct RuleOutcome {
     /// The requested image, if a rule replaces it.
     pub replaces: Option<String>,
-    /// The pin or the cooldown that applies to the tag; null without one.
+    /// The rule that selects the tag's digest: a pin, or a cooldown (which delays new digests); null without such a
+    /// rule.
     pub selected_by: Option<DecidingRule>,
     /// The text of the `Warning` header; null without one.
     pub warning: Option<String>,
@@ -75,43 +79,43 @@ pub struct RuleOutcome {
 pub struct TagDigest {
     /// The digest of the manifest.
     pub digest: String,
-    /// When Roadstead first saw the tag point to it.
+    /// When Roadstead first saw the tag point to this digest.
     pub first_seen_at: Time,
-    /// When its cooldown ends; null if it is not held.
+    /// Until when a cooldown rule keeps this new digest from being served; null if no rule holds it back.
     pub held_until: Option<Time>,
 }
 
 /// The deletion of an image from the cache.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Deletion {
-    /// When it was deleted.
+    /// When the image was deleted from the cache.
     #[schemars(extend("format" = "date-time"))]
     pub at: String,
-    /// The principal, such as `token:admin`.
+    /// Who deleted the image, such as `token:admin`.
     pub by: String,
 }
 
 /// How much of an image is in the object store of this region.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StoredImage {
-    /// Its platform in the index, such as `linux/amd64`; null without one.
+    /// The image's platform in the multi-platform index, such as `linux/amd64`; null without one.
     pub platform: Option<String>,
-    /// The number of its blobs: the configuration and the layers.
+    /// The number of the image's blobs: the configuration and the layers.
     pub blobs: usize,
-    /// How many of them are stored.
+    /// How many of the image's blobs are stored.
     pub stored_blobs: usize,
-    /// The size of all its blobs, as its manifest states it.
+    /// The size of all the image's blobs in bytes, as its manifest states it.
     pub bytes: u64,
 }
 
 names! {
     /// Whether the cached copy may be served.
     Freshness {
-        /// Served without asking the upstream.
+        /// The cached copy is served without asking the upstream.
         Fresh = "fresh",
-        /// The upstream is asked first. Served if that fails.
+        /// The upstream is asked first. The cached copy is served if that request fails.
         Stale = "stale",
-        /// Too old to be served.
+        /// The cached copy is too old to be served.
         Expired = "expired",
         /// No cached copy can be served before an upstream is asked.
         Absent = "absent",
@@ -121,29 +125,32 @@ names! {
 /// An upstream and its state for the image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ExplainedUpstream {
-    /// Its ID.
+    /// The ID of the upstream.
     pub id: u64,
-    /// Its name.
+    /// The name of the upstream.
     pub name: String,
-    /// Its URL.
+    /// The URL of the upstream.
     pub url: String,
-    /// Its position, from 1; 1 is asked first.
+    /// The upstream's position in the virtual registry, from 1. The upstream at 1 is asked first.
     pub position: usize,
-    /// Whether its rules allow the image. `not_owner`: it is not asked, because it owns other images or another upstream owns this one.
+    /// Whether the upstream's rules allow the image. `not_owner` means that the upstream is skipped: it is restricted
+    /// to other image names, or this name is reserved for another upstream.
     pub verdict: Verdict,
     /// The rule that decided; null if none matched.
     pub rule: Option<DecidingRule>,
-    /// Whether the image is cached from it.
+    /// Whether the cache has the image from this upstream.
     pub cached: bool,
-    /// Whether it delivered the tag before its cache was purged or invalidated, so that no lower upstream is asked.
+    /// Whether the tag is reserved for this upstream, because the upstream delivered it before its cache was purged or
+    /// invalidated. Upstreams with a lower priority are then not asked for the tag.
     pub reserved: bool,
-    /// Whether it lacked the image when last asked.
+    /// Whether the upstream did not have the image when it was last asked.
     pub not_here: bool,
-    /// Whether it delivered the tag, and the image is no longer stored.
+    /// Whether this upstream delivered the tag, but the image has since been evicted from the cache.
     pub evicted: bool,
-    /// Whether it belongs to another group, and the caller may not see what is cached of the image.
+    /// Whether the upstream's cached data for the image is hidden from the caller, because another group owns the
+    /// upstream.
     pub hidden: bool,
-    /// Why its last request failed at a gateway of the cluster; null if no gateway reports a failure.
+    /// Why the last request to this upstream failed at a gateway of the cluster; null if no gateway reports a failure.
     pub failure: Option<UpstreamFailure>,
 }
 
@@ -156,10 +163,10 @@ names! {
     }
 }
 
-/// The rule that decided.
+/// The rule that decided the outcome of a pull, with its position in the list of rules.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DecidingRule {
-    /// Its position in the rules, from 1.
+    /// The position of the rule in its list of rules, from 1.
     pub index: usize,
     #[serde(flatten)]
     pub rule: Rule,
@@ -172,14 +179,14 @@ pub struct PermittedPuller {
     pub kind: String,
     /// The token name, the required claims, or the pattern of project paths.
     pub name: String,
-    /// Its role.
+    /// The role of the token or of the CI jobs.
     pub role: Role,
 }
 
 /// The image to explain.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct ExplanationQuery {
-    /// The virtual registry.
+    /// The ID of the virtual registry that the image is pulled through.
     pub registry_id: u64,
     /// The image as for `docker pull`: `[host/]repository[:tag][@digest]`. Default tag: `latest`.
     #[schemars(length(max = limits::REQUEST_TARGET_MAX))]
@@ -189,25 +196,27 @@ pub struct ExplanationQuery {
     pub team: Option<String>,
 }
 
-/// The pulls to look for.
+/// A query whether an image was recently pulled through a virtual registry.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct PulledQuery {
-    /// The virtual registry.
+    /// The ID of the virtual registry that the image is pulled through.
     pub registry_id: u64,
     /// The image: `repository[:tag][@digest]`. Pulls of any tag or blob of the repository count.
     #[schemars(length(max = limits::REQUEST_TARGET_MAX))]
     pub image: String,
-    /// The `now_ms` of an earlier response; at most the last hour is searched. Without it, `pulled` is false.
+    /// The start of the search: the `now_ms` of an earlier response. At most the last hour is searched. Without this
+    /// parameter, `pulled` is false.
     pub since_ms: Option<u64>,
 }
 
 /// Whether a registry has served an image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Pulled {
-    /// Whether the audit log has a successful request.
+    /// Whether the audit log has a successful request for the image.
     pub pulled: bool,
     /// The time of the gateway, in milliseconds since 1970.
     pub now_ms: u64,
-    /// How much later the requests to other gateways appear; 0 if the region has no other one.
+    /// How many seconds it takes until pulls through other gateways appear in the audit log; 0 if the region has only
+    /// this gateway.
     pub delay_seconds: u64,
 }

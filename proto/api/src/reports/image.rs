@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{GroupName, Time};
 
-/// Pulls are counted for this number of days, and an image without a use in that time is unused.
+/// The number of days over which pulls are counted. An image that was not used in this period is reported as unused.
 pub const IMAGE_USE_DAYS: u32 = 30;
 
 /// Filters and sorts the cached images.
@@ -23,7 +23,7 @@ pub struct ImageQuery {
     pub digest: Option<String>,
     /// Filter by kind.
     pub only: Option<ImageKind>,
-    /// The order, descending. Default: `pulls`.
+    /// The field to sort by, in descending order. Default: `pulls`.
     pub order_by: Option<ImageOrder>,
 }
 
@@ -32,65 +32,67 @@ pub struct ImageQuery {
 pub struct Images {
     /// The images of this page.
     pub images: Vec<Image>,
-    /// Counts of the images that pass all filters but `only`.
+    /// Counts of the images that match the query. The filter `only` is ignored for these counts.
     pub matching: ImageCounts,
     /// The number of all images, without filters.
     pub total_images: u64,
-    /// Their size. Each object counts once.
+    /// The size of all images in bytes. A layer or manifest that several images share counts once.
     pub total_bytes: u64,
     /// If `search` matches nothing, a repository whose name differs by one typing error; otherwise null.
     pub similar: Option<String>,
-    /// False if a limit has cut the images or their pulls.
+    /// False if a size limit was reached, so that some images or pull counts are missing.
     pub is_complete: bool,
 }
 
 /// Numbers of images by kind.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ImageCounts {
-    /// Of any kind.
+    /// The number of images of any kind.
     pub all: u64,
-    /// From hardened upstreams.
+    /// The number of images from upstreams that are marked as serving hardened images.
     pub hardened: u64,
-    /// With a pulled tag that has a hardened counterpart.
+    /// The number of images with a pulled tag that a hardened image could replace.
     pub replaceable: u64,
-    /// Not used for 30 days.
+    /// The number of images that were not used for 30 days.
     pub unused: u64,
-    /// The size of the unused ones, without what they share with other images.
+    /// The size of the unused images in bytes, without the layers that they share with other images.
     pub unused_bytes: u64,
-    /// Whose last pull failed.
+    /// The number of images whose last pull failed.
     pub failing: u64,
 }
 
-/// What is stored of one repository of one upstream, in the region of the gateway.
+/// The cached content of one repository of one upstream, in this gateway's region.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Image {
-    /// The repository.
+    /// The name of the repository, such as `library/alpine`.
     pub image: String,
-    /// Its name in a pull: with the host of the upstream, if it is not found without.
+    /// The name to pull the image by. It begins with the upstream's host if a pull would not find the image otherwise.
     pub pulled_as: String,
-    /// The upstream.
+    /// The ID of the upstream that the image comes from.
     pub upstream_id: u64,
     /// The name of the upstream.
     pub upstream_name: String,
     /// The first virtual registry that uses the upstream; null if the caller sees none.
     pub registry_id: Option<u64>,
-    /// The size of its manifests, configurations and layers.
+    /// The size of the repository's cached manifests, configurations and layers, in bytes.
     pub bytes: u64,
-    /// The part of it that other listed images use too.
+    /// The part of `bytes` that other listed images use too.
     pub shared_bytes: u64,
-    /// Pulls in the last 30 days.
+    /// The number of pulls from the repository in the last 30 days.
     pub pulls: u64,
-    /// The number of its tags that were pulled in the last 30 days.
+    /// The number of the repository's tags that were pulled in the last 30 days.
     pub pulled_tags: u64,
-    /// When it was last pulled, or else downloaded.
+    /// When the image was last pulled. If no pull is recorded, when it was downloaded.
     pub last_used_at: Time,
-    /// When its last pull failed, within 24 hours. Null if it was used since, and for readers.
+    /// When the last pull of the image failed, if that was in the past 24 hours. Null if the image was used since, or
+    /// if the caller has only the reader role.
     pub failed_at: Option<Time>,
-    /// Whether the rules of its upstream, or of each visible registry that asks it, deny the repository as a whole.
+    /// Whether rules deny the whole repository: either the rules of its upstream, or those of every virtual registry
+    /// that uses the upstream and is visible to the caller.
     pub denied: bool,
-    /// Whether its upstream is marked as hardened.
+    /// Whether the image's upstream is marked as a source of hardened images.
     pub hardened: bool,
-    /// Whether a pulled tag has a hardened counterpart.
+    /// Whether a hardened image could replace one of the pulled tags.
     pub replaceable: bool,
     /// The whole digest that the filter `digest` matched; null without that filter.
     pub digest: Option<String>,
@@ -99,7 +101,7 @@ pub struct Image {
 /// Names a repository.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct ImageDetailsQuery {
-    /// The repository, as it is listed.
+    /// The name of the repository, exactly as the list of cached images shows it.
     #[schemars(length(max = limits::REPOSITORY_NAME_MAX), extend("examples" = ["library/alpine"]))]
     pub image: String,
 }
@@ -107,30 +109,31 @@ pub struct ImageDetailsQuery {
 /// The tags and pulls of a repository at the upstreams of a virtual registry.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ImageDetails {
-    /// What is stored of it from each upstream, in lookup order. Upstreams of other groups are left out.
+    /// The cached content of the repository from each upstream, in the order in which the upstreams are asked.
+    /// Upstreams of other groups are left out.
     pub stored: Vec<Image>,
     /// The tags whose manifest is stored, the most pulled first.
     pub tags: Vec<ImageTag>,
     /// The digest of the newest stored manifest; null if there is none.
     pub newest_digest: Option<String>,
-    /// The teams that pulled it in the last 30 days, the one with most pulls first.
+    /// The teams that pulled from the repository in the last 30 days, the one with most pulls first.
     pub teams: Vec<TeamPulls>,
-    /// False if there are more tags than were read.
+    /// False if the repository has too many tags to read, so that `tags` is incomplete.
     pub is_complete: bool,
 }
 
 /// A cached tag.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ImageTag {
-    /// Its name.
+    /// The name of the tag.
     pub tag: String,
-    /// The upstream that delivered it.
+    /// The upstream that delivered the tag.
     pub upstream_id: u64,
-    /// The digest that it names.
+    /// The digest that the tag points to.
     pub digest: String,
-    /// When it stops being fresh; null if never.
+    /// When the cached tag stops being fresh; null if never.
     pub fresh_until: Option<Time>,
-    /// Pulls in the last 30 days.
+    /// The number of pulls of the tag in the last 30 days.
     pub pulls: u64,
     /// The hardened image to use instead, as `[host/]repository:tag`; null if none is known.
     pub counterpart: Option<String>,
@@ -139,27 +142,28 @@ pub struct ImageTag {
 /// The pulls of an image by a team.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TeamPulls {
-    /// The first part of the projects of its jobs, such as `shop`; else the principal, such as `token:ci`.
+    /// The team. For CI jobs, this is the first segment of the project path, such as `shop` for `shop/web`. Any other
+    /// client is its own team, such as `token:ci`.
     pub team: String,
-    /// Its pulls.
+    /// How often the team has pulled the image.
     pub pulls: u64,
 }
 
 /// The image to delete from the cache of an upstream.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct ImagePurgeFields {
-    /// The repository, as it is listed.
+    /// The name of the repository, exactly as the list of cached images shows it.
     #[schemars(length(max = limits::REPOSITORY_NAME_MAX), extend("examples" = ["library/alpine"]))]
     pub image: String,
-    /// Only this tag or digest. Default: all of the repository.
+    /// Deletes only this tag or digest. Default: the whole repository.
     #[schemars(length(max = limits::NAME_MAX), extend("examples" = ["3.20"]))]
     pub reference: Option<String>,
 }
 
-/// What a purge has deleted.
+/// The result of deleting an image from the cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PurgedImage {
-    /// The number of deleted cache entries, without the content that went with them.
+    /// The number of deleted cache entries. Content that was removed along with them is not counted.
     pub entries: u64,
     /// False if the repository has more entries than one call deletes.
     pub is_complete: bool,
@@ -168,13 +172,13 @@ pub struct PurgedImage {
 names! {
     /// A kind of cached image.
     ImageKind {
-        /// From a hardened upstream.
+        /// The image comes from a hardened upstream.
         Hardened = "hardened",
-        /// A pulled tag has a hardened counterpart.
+        /// A hardened image could replace one of the pulled tags.
         Replaceable = "replaceable",
-        /// Not used for 30 days.
+        /// The image was not used for 30 days.
         Unused = "unused",
-        /// Its last pull failed.
+        /// The last pull of the image failed.
         Failing = "failing",
     }
 }

@@ -1,6 +1,5 @@
 //! What the server reports about its cache, its pulls and its cluster: one file for each report, with its query.
 
-mod activity;
 mod adoption;
 mod audit;
 mod audit_row;
@@ -14,7 +13,6 @@ mod story;
 mod traffic;
 mod usage;
 
-pub use activity::*;
 pub use adoption::*;
 pub use audit::*;
 pub use audit_row::*;

@@ -1,165 +1,123 @@
-use roadstead_proto::cache::cleanup_preview;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{GroupName, Time};
 
-/// Most uses in an answer.
+/// Most entries in `Storage::uses`.
 pub const STORAGE_USES_MAX: usize = 1000;
 
 /// The space that stored images take in the region of the gateway.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Storage {
-    /// The region.
+    /// The name of the region that the report covers.
     pub region: String,
     /// Bytes in the object store; null unless the caller is an admin.
     pub used_bytes: Option<u64>,
-    /// The part of them that is about to be deleted; null unless the caller is an admin.
+    /// The part of `used_bytes` that awaits deletion; null unless the caller is an admin.
     pub reclaimable_bytes: Option<u64>,
-    /// What the store may take; null without a limit, or unless the caller is an admin.
+    /// The size limit of the object store in bytes; null if there is no limit, or if the caller is not an admin.
     pub limit_bytes: Option<u64>,
-    /// Whether all objects were counted. A count ends after ten seconds.
+    /// Whether all stored objects were counted. Counting stops after ten seconds.
     pub is_complete: bool,
-    /// The largest uses first, at most 1000.
+    /// The space that each group, registry, upstream or repository takes, largest first. At most 1000 items.
     pub uses: Vec<StorageUse>,
 }
 
-/// The space that the images of a group, registry, upstream or repository take. Each object counts once.
+/// The space that the images of a group, registry, upstream or repository take. A layer that several of these images
+/// share counts once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StorageUse {
-    /// The group.
+    /// The ID of the group that the images belong to.
     pub group_id: u64,
-    /// The virtual registry; null unless grouped by it.
+    /// The virtual registry; null unless the report is grouped by registry.
     pub registry_id: Option<u64>,
     /// The upstream; null if grouped by group or registry.
     pub upstream_id: Option<u64>,
-    /// The repository; null unless grouped by it.
+    /// The repository; null unless the report is grouped by image.
     pub image: Option<String>,
     /// Number of manifests, configurations and layers.
     pub objects: u64,
-    /// Their size.
+    /// The total size of the manifests, configurations and layers, in bytes.
     pub bytes: u64,
-    /// The part of it that others use too, and that stays if this use ends.
+    /// The part of `bytes` that is shared with other images. Deleting the images of this row would not free it.
     pub shared_bytes: u64,
-    /// When one of its images was last used, through any registry. Other uses of the same layers do not count.
+    /// When one of the images of this row was last used, through any registry. Pulls of other images with the same
+    /// layers do not count.
     pub last_used_at: Time,
 }
 
-/// Filters the space in use.
+/// Filters and groups the report of used storage space.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct StorageQuery {
     /// Filter by group.
     pub group_id: Option<GroupName>,
-    /// Sum by this object. Default: `upstream`.
+    /// What the sizes are summed by. Default: `upstream`.
     pub group_by: Option<StorageGrouping>,
 }
 
-/// What is to be deleted.
+/// The options of a garbage collection of the object store.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct GarbageFields {
     /// Only report what would be deleted.
     pub dry_run: Option<bool>,
 }
 
-/// What a garbage collection has deleted, or would delete. The last line has `is_complete`.
+/// A progress report of a garbage collection: what it has deleted, or would delete in a dry run. The response has one
+/// report per line, and `is_complete` is true in the last one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Garbage {
     /// Stored objects that were compared with the metadata.
     pub listed_objects: u64,
-    /// Those that nothing refers to.
+    /// The number of stored objects that no metadata record refers to.
     pub unknown_objects: u64,
-    /// Their size.
+    /// The size of the unreferenced objects in bytes.
     pub unknown_bytes: u64,
-    /// The size of others that are younger than an hour. They stay, because they may belong to a running download.
+    /// The size of the unreferenced objects that are less than an hour old. They are kept, because they may belong to a
+    /// running download.
     pub young_bytes: u64,
     /// Bytes that are deleted as soon as no client reads them.
     pub reclaimable_bytes: u64,
-    /// The size of all images that stay.
-    pub live_bytes: u64,
     /// Whether the collection has ended.
     pub is_complete: bool,
-    /// Why it ended early.
+    /// Why the garbage collection ended early.
     pub error: Option<String>,
 }
 
-/// An image that would be deleted.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct DeletedImage {
-    /// The upstream that it came from.
-    pub upstream_id: u64,
-    /// The repository.
-    pub image: String,
-    /// Bytes that its deletion frees. Layers that several images share count for one of them.
-    pub bytes: u64,
-}
-
-impl From<&cleanup_preview::PreviewedImage> for DeletedImage {
-    fn from(image: &cleanup_preview::PreviewedImage) -> Self {
-        Self { upstream_id: image.upstream.0, image: image.repository.to_string(), bytes: image.bytes }
-    }
-}
-
-/// How much of the store was verified. The last line has `is_complete`.
+/// A progress report of a scrub, which verifies all stored objects against their digests. The response has one report
+/// per line, and `is_complete` is true in the last one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Scrub {
     /// Objects that were read and compared with their digests.
     pub verified_objects: u64,
-    /// Their size.
+    /// The size of the verified objects in bytes.
     pub verified_bytes: u64,
     /// The size of all objects.
     pub total_bytes: u64,
     /// Objects that were missing or damaged.
     pub damaged_objects: u64,
-    /// Those that were fetched again.
+    /// The number of missing or damaged objects that were downloaded again.
     pub repaired_objects: u64,
-    /// The object that this line reports as damaged.
+    /// The damaged object that was just found, if this progress report is about one.
     pub damaged: Option<DamagedObject>,
     /// Whether all objects were verified.
     pub is_complete: bool,
-    /// Why it ended early.
+    /// Why the verification ended early.
     pub error: Option<String>,
 }
 
 /// A missing or damaged object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DamagedObject {
-    /// Its digest.
+    /// The digest of the missing or damaged object.
     pub digest: String,
-    /// One of the images that it belongs to.
+    /// One of the images that the object belongs to.
     pub image: Option<String>,
-    /// Whether it was fetched again. If not, the next pull fetches it.
+    /// Whether the missing or damaged object was fetched again. If not, the next pull fetches it.
     pub is_repaired: bool,
 }
 
-/// Which unused cache entries are listed.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub struct UnusedQuery {
-    /// The group. Default: the caller's.
-    pub group_id: Option<GroupName>,
-    /// Entries that were not used for this number of days. Default: as in the cleanup policy of the group, else 30.
-    #[schemars(range(min = 1, max = 365))]
-    pub days: Option<u64>,
-}
-
-/// What a cleanup would delete.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Unused {
-    /// Number of days without a use.
-    pub days: u64,
-    /// Tags, manifests and layers.
-    pub entries: u64,
-    /// Stored objects that the group no longer uses then. Those that other groups use stay in the store.
-    pub objects: u64,
-    /// Their size.
-    pub bytes: u64,
-    /// The largest images, at most 100.
-    pub images: Vec<DeletedImage>,
-    /// Whether all entries were examined. If not, there are more.
-    pub is_complete: bool,
-}
-
 names! {
-    /// What the space in use is summed by.
+    /// The field by which the storage report sums the used space.
     StorageGrouping {
         Image = "image",
         Upstream = "upstream",

@@ -8,15 +8,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::Time;
 
-/// What to find the cause of.
+/// A query for the reason why a pull failed or was slow.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct WhyQuery {
-    /// What a client printed, a request ID, or an image as for `docker pull`. Without it, the newest stories are listed.
+    /// The error message that a client printed, a request ID, or an image as for `docker pull`. Without it, the most
+    /// recent failed or slow requests are listed.
     #[schemars(length(max = limits::REQUEST_TARGET_MAX))]
     pub text: Option<String>,
     /// Filter by cause.
     pub cause: Option<Cause>,
-    /// Most stories in the answer. Default: 20.
+    /// The maximum number of failed or slow requests to return. Default: 20.
     #[schemars(range(min = 1, max = STORIES_FOUND_MAX))]
     pub limit: Option<u64>,
 }
@@ -24,42 +25,44 @@ pub struct WhyQuery {
 /// Why a pull failed or was slow.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Why {
-    /// The cause; null if none was found.
+    /// The cause of the failure or delay; null if none was found.
     pub cause: Option<Cause>,
-    /// The answer in one sentence.
+    /// Why the pull failed or was slow, in one sentence.
     pub summary: String,
     /// What to do next.
     pub advice: String,
-    /// Whether the text names the request of the first story, or its image or digest and no other request. Otherwise that story may
-    /// be of another pull.
+    /// Whether the query's text clearly identifies the first request in `stories`: by its ID, or by an image or digest
+    /// that matches no other request. If false, that record may be of another pull.
     pub is_certain: bool,
-    /// False if the metadata has no quorum, so that the newest stories of other gateways are missing.
+    /// False if the metadata nodes have no quorum. The newest failure records of other gateways are then missing.
     pub is_complete: bool,
-    /// The stories that fit the text, newest first. The cause is that of the first one.
+    /// The records of the failed or slow requests that match the query, newest first. `cause` is taken from the first
+    /// one.
     pub stories: Vec<Story>,
-    /// The failed requests of the last hour among all stories that the caller may read, by cause.
+    /// The number of failed requests in the last hour, for each cause. All records that the caller may read are
+    /// counted.
     pub last_hour: Vec<CauseCount>,
 }
 
 /// The failed requests with one cause.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CauseCount {
-    /// The cause.
+    /// The cause of failure that the counted requests have in common.
     pub cause: Cause,
-    /// How many of them have a story.
+    /// The number of recorded requests that failed with this cause.
     pub requests: u64,
-    /// When the first one failed.
+    /// When the first request failed with this cause.
     pub first_at: Time,
 }
 
 /// What happened to a request that failed, was slow or met a fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Story {
-    /// When it ended.
+    /// When the request ended.
     pub at: Time,
     /// The request ID, which the gateway's log lines of the pull contain.
     pub request_id: String,
-    /// The gateway that served it.
+    /// The gateway that served the request.
     pub gateway: String,
     /// The virtual registry; null if the request names none.
     pub registry_id: Option<u64>,
@@ -69,32 +72,34 @@ pub struct Story {
     pub reference: Option<String>,
     /// `manifest`, `blob`, `tags`, `referrers` or `token`.
     pub operation: String,
-    /// The principal, such as `token:ci`; null if it is unknown, or if a reader asks for the story of another one.
+    /// Who sent the request, such as `token:ci`. Null if that is unknown, or if the caller has only the reader role and
+    /// did not send the request.
     pub principal: Option<String>,
-    /// The IP address of the client; null if a reader asks for the story of another principal.
+    /// The IP address of the client; null if the caller has only the reader role and did not send the request.
     pub client: Option<String>,
     /// HTTP status of the response; null if none was sent.
     pub status: Option<u16>,
     /// Whether the client did not get what it requested.
     pub failed: bool,
-    /// The cause.
+    /// Why the request failed, was slow or met a fault.
     pub cause: Cause,
-    /// The step that explains the outcome.
+    /// The description of the one step in `steps` that explains the request's outcome.
     pub summary: String,
     /// What happened, in order.
     pub steps: Vec<Step>,
-    /// The same in at most five stages: access, choice of upstreams, cache, their answers, and the response.
+    /// The steps, summarised in at most five stages: access, choice of upstreams, cache, the upstreams' answers, and
+    /// the response.
     pub outline: Vec<Stage>,
-    /// The ID of its trace; null if traces are not exported.
+    /// The ID of the request's OpenTelemetry trace; null if traces are not exported.
     pub trace_id: Option<String>,
 }
 
-/// The steps of a pull that have one subject.
+/// A summary of the steps in one phase of a pull, such as the access check or the cache lookup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Stage {
     /// Milliseconds since the request arrived.
     pub after_ms: u64,
-    /// Its result, as a sentence without a full stop.
+    /// The result of this phase of the pull, as a sentence without a full stop.
     pub fact: String,
     /// Sentences that explain the result.
     pub reasons: Vec<String>,
@@ -105,25 +110,25 @@ pub struct Stage {
 /// One thing that happened in a pull, or that would happen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Step {
-    /// Milliseconds since the request arrived; null in an explanation.
+    /// Milliseconds since the request arrived; null for a step that is only predicted.
     pub after_ms: Option<u64>,
-    /// A sentence.
+    /// What happened in this step, as one sentence.
     pub text: String,
-    /// The cause of a failure with internal addresses; null below the admin role.
+    /// The underlying error of a failed step, which may contain internal addresses; null unless the caller is an admin.
     pub detail: Option<String>,
     /// Set if the step is a failure.
     pub cause: Option<Cause>,
 }
 
 impl Step {
-    /// A step that would happen.
+    /// Converts a predicted step, which has no time and no internal details.
     pub fn foreseen(step: domain::Step) -> Self {
         Self { after_ms: None, text: step.text, detail: None, cause: step.cause.map(Into::into) }
     }
 }
 
 names! {
-    /// Why a pull failed, was slow, or took another way.
+    /// Why a pull failed, was slow, or had to work around a fault.
     Cause from domain::Cause {
         /// An upstream is unreachable, or answers with an error.
         UpstreamUnavailable = "upstream_unavailable",
@@ -137,9 +142,9 @@ names! {
         RateLimit = "rate_limit",
         /// A blob or manifest does not match its digest or its size.
         DamagedContent = "damaged_content",
-        /// No upstream has it.
+        /// No upstream has the requested image.
         NotFound = "not_found",
-        /// A rule denies it.
+        /// A rule denies the pull.
         Rule = "rule",
         /// The client has no valid token.
         SignIn = "sign_in",
@@ -171,12 +176,13 @@ names! {
 }
 
 impl Cause {
-    /// Whether an upstream got no password from its cloud or its file, by the summary of the story.
+    /// Whether the pull failed because the gateway could not obtain the upstream's password from its cloud provider or
+    /// its password file. `summary` is the one-sentence description of the failure.
     pub fn is_of_renewal(self, summary: &str) -> bool {
         self == Self::UpstreamCredentials && summary.contains(NOT_RENEWED)
     }
 
-    /// What to do about it, given the summary and the registry of the story.
+    /// What the user can do about this cause, with a command for the affected upstream or registry if one is known.
     pub fn advice(self, summary: &str, registry: Option<u64>) -> String {
         let upstream = summary.split_once("pstream `").and_then(|(_, rest)| rest.split_once('`'));
         let upstream = upstream.map(|(name, _)| shell_word(name));
@@ -197,7 +203,7 @@ impl Cause {
         format!("{}{command}", self.general_advice(summary))
     }
 
-    /// The advice without the command for one upstream or registry.
+    /// What the user can do about this cause, without a command that names a particular upstream or registry.
     pub fn general_advice(self, summary: &str) -> &'static str {
         match self {
             _ if self.is_of_renewal(summary) => {

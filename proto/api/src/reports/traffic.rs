@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 use super::usage::TIME_MAX;
 use crate::{GroupName, Time};
 
-/// About what a NAT gateway of a public cloud costs, in US dollars.
+/// The default price of one GB of downloads, in US dollars: about what a NAT gateway of a public cloud charges.
 pub const DEFAULT_PRICE_PER_GB: f64 = 0.05;
 
-/// Selects traffic.
+/// The time range and the filters of a traffic report.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct TrafficFilter {
     /// Start: a date or a time. Default: 30 days before `to`; for pull limits, 6 hours.
@@ -26,20 +26,18 @@ pub struct TrafficFilter {
     pub upstream_id: Option<u64>,
 }
 
-/// Selects traffic over time.
+/// A query for traffic statistics as a time series.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct TrafficQuery {
     #[serde(flatten)]
     pub filter: TrafficFilter,
-    /// The length of a period. Default: `day`. Hours and half hours are kept for 40 days.
+    /// The length of each period in the time series. Default: `day`. Hourly and half-hourly data is kept for 40 days.
     pub step: Option<TrafficStep>,
-    /// Sum each period by this field.
+    /// Splits the traffic of each period by this field.
     pub group_by: Option<TrafficGrouping>,
-    /// Only periods with faults or paused requests.
-    pub only_faults: Option<bool>,
 }
 
-/// Selects savings.
+/// A query for the bytes, money and time that the cache has saved.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct SavingsQuery {
     #[serde(flatten)]
@@ -70,25 +68,26 @@ names! {
     }
 }
 
-/// The time that an answer covers.
+/// The time range that a traffic report covers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TrafficSpan {
-    /// The start, rounded down to a half hour.
+    /// The start of the time range, rounded down to a half hour.
     pub from: Time,
-    /// The end.
+    /// The end of the time range.
     pub to: Time,
     /// False if there was too much data, and the oldest traffic is missing.
     pub is_complete: bool,
 }
 
-/// What traffic belongs to. A field is null if the traffic is summed over it.
+/// The group, registry and upstream that a row of traffic statistics belongs to. A field is null if the row is a sum
+/// over all its values.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct TrafficOwner {
     /// The group of the registry.
     pub group_id: Option<u64>,
-    /// The virtual registry.
+    /// The ID of the virtual registry that had the traffic.
     pub registry_id: Option<u64>,
-    /// The upstream; also null for pulls that failed without content.
+    /// The upstream. Null in a sum over all upstreams, and for pulls that failed before any content was served.
     pub upstream_id: Option<u64>,
 }
 
@@ -116,7 +115,7 @@ pub struct TrafficPeriod {
     pub failed_pulls: u64,
     /// Requests of clients that a rule refused.
     pub refused_pulls: u64,
-    /// Bytes that clients received, also by a redirect.
+    /// Bytes that clients received, including downloads that were redirected to the object store.
     pub served_bytes: u64,
     /// Bytes that upstreams sent.
     pub downloaded_bytes: u64,
@@ -124,7 +123,7 @@ pub struct TrafficPeriod {
     pub saved_bytes: i64,
     /// Requests to upstreams.
     pub upstream_requests: u64,
-    /// Requests without a usable answer, and downloads that broke off.
+    /// The number of upstream requests that got no usable response, or whose download broke off.
     pub upstream_faults: u64,
     /// Requests that were not sent, because the upstream was paused after faults.
     pub paused_requests: u64,
@@ -139,11 +138,11 @@ pub struct TrafficPeriod {
 pub struct Savings {
     #[serde(flatten)]
     pub span: TrafficSpan,
-    /// The price that the money is calculated with.
+    /// The price per GB from which `saved_money` is calculated.
     pub price_per_gb: f64,
-    /// The sum.
+    /// The total savings.
     pub total: Saved,
-    /// The savings by the field in `group_by`, largest first; empty without it.
+    /// The savings, split by the query's `group_by` field, largest first. Empty if the query has no `group_by`.
     pub parts: Vec<SavingsPart>,
 }
 
@@ -163,7 +162,7 @@ pub struct Saved {
     pub pulls: u64,
     /// Pulls served without asking an upstream.
     pub hits: u64,
-    /// Bytes that clients received, also by a redirect.
+    /// Bytes that clients received, including downloads that were redirected to the object store.
     pub served_bytes: u64,
     /// Bytes that upstreams sent.
     pub downloaded_bytes: u64,
@@ -171,8 +170,8 @@ pub struct Saved {
     pub saved_bytes: i64,
     /// The price of the saved bytes.
     pub saved_money: f64,
-    /// The time to download the saved bytes, at the speed that each upstream had in the time span. Upstreams that sent nothing in it
-    /// are left out; null if none sent anything.
+    /// How long it would have taken to download the saved bytes, at each upstream's speed in the reported period.
+    /// Upstreams that sent nothing in that period are left out; null if none sent anything.
     pub saved_seconds: Option<f64>,
 }
 
@@ -181,19 +180,19 @@ pub struct Saved {
 pub struct PullLimitUse {
     #[serde(flatten)]
     pub span: TrafficSpan,
-    /// Most downloads first.
+    /// The manifest downloads of each client account, highest count first.
     pub accounts: Vec<ManifestDownloads>,
 }
 
-/// The manifests that one account made an upstream send.
+/// How many manifests were downloaded from an upstream on behalf of one client account.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ManifestDownloads {
-    /// The upstream.
+    /// The upstream that sent the manifests.
     pub upstream_id: Option<u64>,
     /// The group of the registry; null for the sum of all other groups that share the upstream.
     pub group_id: Option<u64>,
-    /// `token:ci`, `job:group/project`, `anonymous`, or `background` for warm-ups and refreshes. Null for other groups, and for
-    /// accounts beyond the limit of a day.
+    /// Who caused the downloads: `token:ci`, `job:group/project`, `anonymous`, or `background` for warm-ups and
+    /// refreshes. Null for other groups, and if too many accounts were active on one day to record each separately.
     pub principal: Option<String>,
     /// Manifests that the upstream sent.
     pub manifest_downloads: u64,
@@ -204,7 +203,7 @@ pub struct ManifestDownloads {
 pub struct Refusals {
     #[serde(flatten)]
     pub span: TrafficSpan,
-    /// Most refusals first.
+    /// The number of refused pulls for each rule, highest count first.
     pub rules: Vec<RefusedPulls>,
 }
 
@@ -213,7 +212,8 @@ pub struct Refusals {
 pub struct RefusedPulls {
     #[serde(flatten)]
     pub owner: TrafficOwner,
-    /// The rule, such as `deny library/python`, or `no allow rule matches`. Null for rules beyond the limit of a day.
+    /// The rule, such as `deny library/python`, or `no allow rule matches`. Null if too many rules refused pulls on one
+    /// day to record each separately.
     pub rule: Option<String>,
     /// Requests of clients that the rule refused.
     pub refused_pulls: u64,
@@ -256,7 +256,7 @@ impl TrafficFilter {
 }
 
 impl TrafficQuery {
-    /// The sums of each period, not divided further.
+    /// A query for the total traffic of each period, not split by group, registry or upstream.
     pub fn new(filter: TrafficFilter, step: TrafficStep) -> Self {
         Self { filter, step: Some(step), ..Self::default() }
     }

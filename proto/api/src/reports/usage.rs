@@ -7,24 +7,25 @@ use serde::{Deserialize, Serialize};
 
 use crate::{GroupName, Time};
 
-/// Longest time in a parameter, in characters.
+/// Longest text of a date or time parameter, in characters.
 pub(super) const TIME_MAX: usize = 40;
 
-/// Usage counts. A field is null if the counts are summed over it, or were not recorded by it.
+/// One row of pull statistics. A field is null if the row is a sum over all its values, or if the field was not
+/// recorded for these pulls.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Usage {
-    /// The day, UTC.
+    /// The day of the pulls, in UTC.
     #[schemars(extend("format" = "date"))]
     pub day: Option<String>,
-    /// The virtual registry.
+    /// The ID of the virtual registry that the image was pulled from.
     pub registry_id: Option<u64>,
     /// The upstream of the image.
     pub upstream_id: Option<u64>,
-    /// The repository.
+    /// The repository of the pulled image.
     pub image: Option<String>,
-    /// The tag; also null for pulls by digest.
+    /// The tag. Null in a sum over all tags, and for pulls by digest.
     pub tag: Option<String>,
-    /// The principal: `token:ci`, `job:group/project`, `anonymous`.
+    /// Who pulled, such as `token:ci`, `job:group/project` or `anonymous`.
     pub principal: Option<String>,
     /// Pulls: downloads of the manifest of an image.
     pub pulls: u64,
@@ -32,7 +33,7 @@ pub struct Usage {
     pub hits: u64,
     /// Bytes sent, including layers.
     pub bytes: u64,
-    /// When it was last pulled.
+    /// The time of the last pull that this row counts.
     pub last_pulled_at: Time,
 }
 
@@ -51,7 +52,8 @@ pub struct AuditQuery {
     pub registry_id: Option<u64>,
     /// Filter by upstream.
     pub upstream_id: Option<u64>,
-    /// Filter by image: a pattern with `*`, the end of the full name with `:`, else a substring.
+    /// Filter by image. A text with `*` is a wildcard pattern. A text with `:` must match the end of the full name. Any
+    /// other text matches as a substring.
     #[schemars(length(max = limits::PATTERN_MAX))]
     pub image: Option<String>,
     /// Filter by principal, such as `token:ci` (substring match), or by a whole team, such as `team:shop`.
@@ -59,7 +61,8 @@ pub struct AuditQuery {
     pub principal: Option<String>,
     /// Filter by group.
     pub group_id: Option<GroupName>,
-    /// Only pulls that failed with an error that contains this text; with `kind=change`, only such changes.
+    /// Only pulls whose error message contains this text. With `kind=change`, only failed configuration changes whose
+    /// error contains it.
     #[schemars(length(max = limits::NAME_MAX))]
     pub error: Option<String>,
 }
@@ -75,14 +78,15 @@ pub struct UsageQuery {
     pub to: Option<String>,
     /// Filter by registry.
     pub registry_id: Option<u64>,
-    /// Filter by image: a pattern with `*`, the end of the full name with `:`, else a substring.
+    /// Filter by image. A text with `*` is a wildcard pattern. A text with `:` must match the end of the full name. Any
+    /// other text matches as a substring.
     #[schemars(length(max = limits::PATTERN_MAX))]
     pub image: Option<String>,
     /// Filter by group.
     pub group_id: Option<GroupName>,
     /// Sum by this field.
     pub group_by: Option<UsageGrouping>,
-    /// The format. Default: by `Accept`, else JSON.
+    /// The format of the response. Default: JSON.
     pub format: Option<UsageFormat>,
 }
 
@@ -112,7 +116,7 @@ names! {
 }
 
 impl Usage {
-    /// `has_day` is false if the row is a sum over days.
+    /// Converts a row of statistics. `has_day` is false if the row is a sum over several days.
     pub fn new(row: StatisticsRow, has_day: bool) -> Self {
         let counts = row.counts();
         let label = |text: String| Some(text).filter(|text| !text.is_empty());

@@ -11,29 +11,29 @@ use super::token::Role;
 use crate::Time;
 use crate::spec::{FieldError, Spec, invalid};
 
-/// Accepts ID tokens of a provider by their claims.
+/// A rule that gives a group and a role to OpenID Connect ID tokens that have certain claims.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimRule {
-    /// Its ID.
+    /// The ID of the claim rule.
     pub id: u64,
     #[serde(flatten)]
     pub settings: ClaimRuleSpec,
-    /// When it was created.
+    /// When the claim rule was created.
     pub created_at: Time,
-    /// When it last changed.
+    /// When the claim rule last changed.
     pub updated_at: Time,
 }
 
 /// The settings of a claim rule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimRuleSpec {
-    /// The identity provider of the tokens.
+    /// The identity provider whose ID tokens the rule applies to.
     pub provider_id: u64,
     /// The claims that a token must have: 1 to 20 names, with a pattern of the value for each.
     pub claims: BTreeMap<String, String>,
-    /// The group of jobs with such a token.
+    /// The group that a job belongs to if its ID token matches the rule.
     pub group_id: GroupName,
-    /// The role of these jobs.
+    /// The role that a job gets if its ID token matches the rule.
     pub role: Role,
 }
 

@@ -8,38 +8,38 @@ use serde_json::{Value, json};
 use crate::Time;
 use crate::spec::{FieldError, Spec, invalid};
 
-/// A cleanup policy.
+/// A group's cleanup policy, which regularly deletes cached images that have not been used for some days.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CleanupPolicy {
-    /// The group.
+    /// The ID of the group that the policy applies to.
     pub group_id: u64,
-    /// Whether it is enabled.
+    /// Whether the cleanup policy is enabled.
     pub enabled: bool,
-    /// Days that an entry is kept after its last download.
+    /// Days that an image is kept after its last use.
     pub keep_n_days_after_download: u16,
     /// Days between runs.
     pub cadence: u16,
-    /// Whether its success is recorded in the audit log.
+    /// Whether each run is recorded in the audit log.
     pub notify_on_success: bool,
-    /// Whether its failure is recorded in the audit log.
+    /// Exists for compatibility with GitLab's API. It has no effect, because a cleanup run never fails.
     pub notify_on_failure: bool,
-    /// When it runs next; null while it is disabled.
+    /// When the cleanup runs next; null while the policy is disabled.
     pub next_run_at: Option<Time>,
-    /// When the last run ended; null if none did.
+    /// When the last run began; null if none did.
     pub last_run_at: Option<Time>,
     /// Bytes that the last run deleted.
     pub last_run_deleted_size: u64,
-    /// Entries that the last run deleted.
+    /// Manifests and blobs that the last run deleted.
     pub last_run_deleted_entries_count: u64,
-    /// The last run by kind of registry.
+    /// The result of the last run for each kind of registry, as in GitLab's API. The only key is `container`.
     pub last_run_detailed_metrics: BTreeMap<String, CleanupRun>,
-    /// Its status.
-    pub status: CleanupStatus,
-    /// Why the last run failed, if it did.
+    /// Always `scheduled`. An interrupted run is continued, and does not fail.
+    pub status: String,
+    /// Always null. The field exists for compatibility with GitLab's API.
     pub failure_message: Option<String>,
-    /// When it was created.
+    /// When the cleanup policy was created.
     pub created_at: Time,
-    /// When it last changed.
+    /// When the cleanup policy last changed.
     pub updated_at: Time,
 }
 
@@ -48,34 +48,22 @@ pub struct CleanupPolicy {
 pub struct CleanupRun {
     /// Number of deleted entries.
     pub deleted_entries_count: u64,
-    /// Their size in bytes.
+    /// The size of the deleted entries in bytes.
     pub deleted_size: u64,
-}
-
-names! {
-    /// Status of a cleanup policy.
-    CleanupStatus from domain::CleanupStatus {
-        /// It waits for the next run, or is disabled.
-        Scheduled = "scheduled",
-        /// A run is in progress.
-        Running = "running",
-        /// The last run failed.
-        Failed = "failed",
-    }
 }
 
 /// The settings of a cleanup policy.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 pub struct CleanupPolicySpec {
-    /// Whether it is enabled.
+    /// Whether the cleanup policy is enabled.
     pub enabled: Option<bool>,
-    /// Days that an entry is kept after its last download: 1 to 365. Default: 30.
+    /// Days that an image is kept after its last use: 1 to 365. Default: 30.
     pub keep_n_days_after_download: Option<i64>,
     /// Days between runs: 1, 7, 14, 30 or 90. Default: 7.
     pub cadence: Option<i64>,
-    /// Whether its success is recorded in the audit log.
+    /// Whether each run is recorded in the audit log.
     pub notify_on_success: Option<bool>,
-    /// Whether its failure is recorded in the audit log.
+    /// Has no effect: a run does not fail.
     pub notify_on_failure: Option<bool>,
 }
 
@@ -89,7 +77,7 @@ impl CleanupPolicySpec {
         self.cadence.map(at_least_zero).map(domain::Cadence::new).transpose().map_err(invalid("cadence"))
     }
 
-    /// The settings of a new policy.
+    /// Validates the fields and returns the settings for a new policy. Missing fields get their defaults.
     pub fn settings(&self) -> Result<domain::CleanupSettings, FieldError> {
         let defaults = domain::CleanupSettings::default();
         Ok(domain::CleanupSettings {
@@ -102,7 +90,7 @@ impl CleanupPolicySpec {
     }
 }
 
-/// Zero days are refused too, with a reason that names the valid values.
+/// Turns a negative number of days into zero. Validation then refuses zero with an error that lists the valid values.
 fn at_least_zero(days: i64) -> u64 {
     u64::try_from(days).unwrap_or(0)
 }
@@ -128,7 +116,7 @@ impl From<&domain::CleanupPolicy> for CleanupPolicy {
     fn from(policy: &domain::CleanupPolicy) -> Self {
         let domain::CleanupSettings { enabled, keep, cadence, notify_on_success, notify_on_failure } = policy.settings;
         let last = policy.last_run.as_ref();
-        let (deleted_entries_count, deleted_size) = last.map_or((0, 0), |run| (run.deleted_entries, run.deleted_bytes));
+        let (deleted_entries_count, deleted_size) = last.map_or((0, 0), |run| (run.deleted_objects, run.deleted_bytes));
         let by_kind = last.map(|_| ("container".to_owned(), CleanupRun { deleted_entries_count, deleted_size }));
         Self {
             group_id: policy.group.0,
@@ -142,8 +130,8 @@ impl From<&domain::CleanupPolicy> for CleanupPolicy {
             last_run_deleted_size: deleted_size,
             last_run_deleted_entries_count: deleted_entries_count,
             last_run_detailed_metrics: by_kind.into_iter().collect(),
-            status: policy.status().into(),
-            failure_message: last.and_then(|run| run.failure.clone()),
+            status: "scheduled".to_owned(),
+            failure_message: None,
             created_at: policy.created_at.into(),
             updated_at: policy.updated_at.into(),
         }

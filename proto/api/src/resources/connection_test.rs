@@ -29,7 +29,7 @@ impl ConnectionTestFields {
     }
 }
 
-/// How the error of a connection test begins if only the host of the layers fails.
+/// The start of a connection test's error if the registry works, but the host that serves its layers does not.
 pub const LAYERS_BLOCKED: &str = "the sign-in works, but the layers do not arrive from";
 
 /// The result of a connection test.
@@ -40,7 +40,7 @@ pub struct ConnectionTest {
     /// The error, such as `Error: 401 - Unauthorized`; absent on success.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result: Option<String>,
-    /// Present if it was requested and a registry has answered.
+    /// Details of the connection. Present if the request asked for them and a registry has answered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub details: Option<ConnectionDetails>,
 }
@@ -52,7 +52,7 @@ pub struct ConnectionDetails {
     pub address: Option<String>,
     /// The time until the response to `/v2/`, in milliseconds.
     pub response_ms: u64,
-    /// When its certificate expires; null without TLS.
+    /// When the upstream's TLS certificate expires; null without TLS.
     pub certificate_expires_at: Option<Time>,
     /// The host that has sent a byte of a layer. Null if no layer was tested: that needs an image that was pulled before.
     pub layer_host: Option<String>,

@@ -15,7 +15,7 @@ use crate::spec::{FieldError, Spec, invalid};
 pub struct GitLab {
     #[serde(flatten)]
     pub settings: GitLabSpec,
-    /// When it last changed.
+    /// When the settings of the GitLab instance last changed.
     pub updated_at: Time,
 }
 
@@ -25,28 +25,29 @@ pub struct GitLabSpec {
     /// The URL of the instance.
     #[schemars(length(max = limits::WEB_URL_MAX))]
     pub url: String,
-    /// The groups of its projects. The most specific rule decides.
+    /// The rules that give the CI jobs of each GitLab project a group and a role. The most specific rule decides.
     pub rules: Vec<ProjectRule>,
 }
 
-/// The settings that replace those of the GitLab instance.
+/// A request that replaces the settings of the GitLab instance whose job tokens are accepted.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct GitLabChange {
     #[serde(flatten)]
     pub settings: GitLabSpec,
-    /// Refuses the change unless this is the `updated_at` of the instance.
+    /// Guards against concurrent edits: the change is refused unless this equals the current `updated_at` of the
+    /// settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub if_updated_at: Option<Time>,
 }
 
-/// Assigns projects to a group.
+/// Gives the CI jobs of matching GitLab projects a Roadstead group and a role.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ProjectRule {
     /// A pattern of project paths, such as `platform/**`.
     pub project: String,
-    /// The group of their jobs.
+    /// The Roadstead group that the CI jobs of the matching projects belong to.
     pub group_id: GroupName,
-    /// The role of their jobs.
+    /// The role that the CI jobs of the matching projects get.
     pub role: Role,
 }
 
@@ -73,7 +74,7 @@ impl Spec for GitLabSpec {
     }
 
     fn stored(&self) -> Result<Value, FieldError> {
-        // Only the server knows which groups exist.
+        // Any group is accepted here, because only the server knows which groups exist.
         self.parsed(|_| Ok(GroupId(1))).map(|_| json!(self))
     }
 }

@@ -13,18 +13,18 @@ use crate::spec::{FieldError, Spec, invalid};
 /// A group: the unit of tenancy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Group {
-    /// Its ID.
+    /// The ID of the group.
     pub id: u64,
-    /// Its path.
+    /// The path of the group, such as `platform/ci`.
     pub path: String,
-    /// When it was created.
+    /// When the group was created.
     pub created_at: Time,
 }
 
 /// Creates a group.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct GroupSpec {
-    /// Its path, such as `team-a` or `platform/ci`; not a number. It cannot be changed.
+    /// The path of the group, such as `team-a` or `platform/ci`; not a number. It cannot be changed.
     #[schemars(extend("pattern" = GROUP, "maxLength" = limits::GROUP_PATH_MAX))]
     pub path: String,
 }
@@ -34,10 +34,10 @@ pub struct GroupSpec {
 #[serde(untagged)]
 #[schemars(extend("examples" = ["default"]))]
 pub enum GroupName {
-    /// Its ID.
+    /// The ID of the group.
     #[schemars(extend("minimum" = 1, "maximum" = i64::MAX))]
     Id(u64),
-    /// Its path.
+    /// The path of the group, such as `platform/ci`.
     #[schemars(extend("pattern" = GROUP, "maxLength" = limits::GROUP_PATH_MAX))]
     Path(String),
 }
@@ -80,7 +80,7 @@ impl GroupName {
         }
     }
 
-    /// The group as commands name it. `None` for an ID or path that no group can have.
+    /// Converts to the validated type that metadata commands use. `None` for an ID or path that no group can have.
     pub fn reference(&self) -> Option<GroupRef> {
         match self {
             Self::Id(id) => GroupId::from_number(*id).map(GroupRef::Id),
@@ -98,7 +98,7 @@ impl fmt::Display for GroupName {
     }
 }
 
-/// Digits are an ID, like in the paths of the API.
+/// Treats a text of digits as a group ID and any other text as a group path, as the API does in URLs.
 impl From<&str> for GroupName {
     fn from(text: &str) -> Self {
         text.parse().map_or_else(|_| Self::Path(text.to_owned()), Self::Id)

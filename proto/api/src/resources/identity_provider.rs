@@ -11,31 +11,31 @@ use crate::spec::{FieldError, Spec, invalid};
 /// An identity provider.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct IdentityProvider {
-    /// Its ID.
+    /// The ID of the identity provider.
     pub id: u64,
     #[serde(flatten)]
     pub settings: IdentityProviderSpec,
-    /// When it was created.
+    /// When the identity provider was created.
     pub created_at: Time,
-    /// When it last changed.
+    /// When the identity provider's settings last changed.
     pub updated_at: Time,
 }
 
 /// The settings of an identity provider.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct IdentityProviderSpec {
-    /// Its name, unique.
+    /// The name of the identity provider, which must be unique.
     #[schemars(length(max = limits::NAME_MAX), extend("pattern" = LINE))]
     pub name: String,
     /// The kind of provider.
     pub kind: IdentityProviderKind,
-    /// The exact `iss` claim of its tokens.
+    /// The exact `iss` claim of the provider's ID tokens.
     #[schemars(length(max = limits::WEB_URL_MAX))]
     pub issuer: String,
-    /// The `aud` claim of its tokens.
+    /// The `aud` claim of the provider's ID tokens.
     #[schemars(length(max = limits::NAME_MAX), extend("pattern" = LINE))]
     pub audience: String,
-    /// The URL of its keys. Default: found by discovery at the issuer.
+    /// The URL of the provider's signing keys (JWKS). Default: found by discovery at the issuer.
     #[schemars(length(max = limits::WEB_URL_MAX))]
     pub jwks_url: Option<String>,
 }

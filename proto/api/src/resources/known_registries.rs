@@ -1,4 +1,5 @@
-//! The registries that the first start, `upstream add` and the forms know.
+//! Well-known registries with suitable upstream settings. They are used by the server's initial set-up, by
+//! `roadstead upstream add` and by the web forms.
 
 use roadstead_proto::configuration::upstream::UpstreamUrl;
 
@@ -7,18 +8,19 @@ use super::upstream_auth::AuthMethod;
 /// A common registry, with the settings that suit it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KnownRegistry {
-    /// The usual name of its upstream.
+    /// The default name for an upstream that points to this registry.
     pub name: &'static str,
     pub label: &'static str,
-    /// For a cloud, an example: each customer has an address of its own.
+    /// The registry's URL. For a cloud registry this is only an example, because each customer has its own address.
     pub url: &'static str,
     pub auth: AuthMethod,
-    /// What it calls the user name and the password, and what they are for. `None` if it has no accounts.
+    /// Texts for forms: the registry's terms for the user name and the password, and a hint on when they are needed.
+    /// `None` if the registry has no accounts.
     pub credentials: Option<[&'static str; 3]>,
-    /// What it calls `auth_as`.
+    /// The label of the form field for `auth_as`, which names the cloud role or service account to act as.
     pub acts_as: Option<&'static str>,
     pub host_only: bool,
-    /// Such a registry answers only with an account.
+    /// Whether the registry serves hardened images. Such registries require an account.
     pub hardened: bool,
 }
 
@@ -30,7 +32,7 @@ const fn public(name: &'static str, label: &'static str, url: &'static str) -> K
 const PRIVATE: &str = "Only for private images.";
 const OR_MACHINE: &str = "Empty: the identity of the gateway’s machine or pod. That takes an admin.";
 
-/// In the order in which they are usually asked.
+/// The known registries, in the order in which a virtual registry usually asks them.
 pub const KNOWN_REGISTRIES: &[KnownRegistry] = &[
     KnownRegistry {
         credentials: Some(["Docker ID", "Access token", "Optional. An account has a higher pull limit."]),
@@ -76,7 +78,7 @@ pub const KNOWN_REGISTRIES: &[KnownRegistry] = &[
 ];
 
 impl KnownRegistry {
-    /// Finds one by its name or its host.
+    /// Finds a known registry by its name or its host.
     pub fn find(text: &str) -> Option<&'static Self> {
         let url = format!("https://{text}").parse::<UpstreamUrl>().ok();
         let is_at = |known: &Self| url.iter().zip(known.url.parse().ok()).any(|(url, own)| url.is_same_address(&own));

@@ -5,26 +5,26 @@ use serde::{Deserialize, Serialize};
 /// The link between a virtual registry and one of its upstreams.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Link {
-    /// Its ID.
+    /// The ID of the link between the virtual registry and the upstream.
     pub id: u64,
-    /// The virtual registry.
+    /// The ID of the virtual registry that uses the upstream.
     pub registry_id: u64,
-    /// The upstream.
+    /// The ID of the upstream that the virtual registry uses.
     pub upstream_id: u64,
-    /// From 1; 1 is asked first.
+    /// The upstream's position in the registry, from 1. The upstream at 1 is asked first.
     pub position: u32,
 }
 
 /// Adds an upstream to a virtual registry.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
 pub struct LinkFields {
-    /// The virtual registry.
+    /// The ID of the virtual registry that the upstream is added to.
     pub registry_id: u64,
-    /// The upstream.
+    /// The ID of the upstream to add.
     pub upstream_id: u64,
 }
 
-/// Adds an upstream, also of another group, to a virtual registry.
+/// Adds an upstream to a virtual registry. The upstream may belong to another group.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
 pub struct SharedLinkFields {
     #[serde(flatten)]
@@ -38,7 +38,8 @@ pub struct SharedLinkFields {
 /// Moves an upstream within a virtual registry.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
 pub struct LinkPosition {
-    /// The new position, from 1. Upstreams in between move by one. Past the end means last.
+    /// The new position, from 1. The upstreams between the old and the new position shift by one. A position past the
+    /// end moves the upstream to the last place.
     pub position: i64,
 }
 

@@ -17,17 +17,17 @@ use crate::spec::{self, FieldError, Spec};
 /// A virtual registry.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Registry {
-    /// Its ID.
+    /// The ID of the virtual registry.
     pub id: u64,
-    /// The group it belongs to.
+    /// The ID of the group that the virtual registry belongs to.
     pub group_id: u64,
-    /// Its name.
+    /// The name of the virtual registry.
     pub name: String,
-    /// Free text.
+    /// A free-text description of the virtual registry.
     pub description: Option<String>,
-    /// When it was created.
+    /// When the virtual registry was created.
     pub created_at: Time,
-    /// When its own fields last changed.
+    /// When the registry's own settings last changed.
     pub updated_at: Time,
 }
 
@@ -36,7 +36,7 @@ pub struct Registry {
 pub struct RegistryWithUpstreams {
     #[serde(flatten)]
     pub common: Registry,
-    /// Its upstreams, in lookup order.
+    /// The upstreams of the virtual registry, in the order in which they are asked.
     pub registry_upstreams: Vec<RegistryUpstream>,
 }
 
@@ -47,23 +47,24 @@ pub struct FullRegistry {
     pub common: Registry,
     /// Whether pulls need no token.
     pub anonymous_pull: bool,
-    /// Whether pulls need a token, by `anonymous_pull` and the setting of the gateway.
+    /// Whether pulls need a token. This follows from `anonymous_pull` and from the gateway's own setting.
     pub needs_token: bool,
-    /// Its upstreams, in lookup order.
+    /// The upstreams of the virtual registry, in the order in which they are asked.
     pub registry_upstreams: Vec<RegistryUpstream>,
-    /// The prefix that an admin has set; null if it follows from the name.
+    /// The path prefix that an admin has chosen, such as `ci` in `cache.example/ci/library/python`; null if the prefix
+    /// is derived from the registry's name.
     pub prefix: Option<String>,
-    /// Whether a name of one word that no upstream has means `library/…` at Docker Hub.
+    /// Whether a one-word name such as `alpine` falls back to `library/alpine` at Docker Hub, if no upstream has it.
     pub official_images: bool,
-    /// Its own rules. Its upstreams may have further ones.
+    /// The rules of the registry itself. Its upstreams may have further rules.
     pub rules: Vec<Rule>,
     /// The path between host and repository name in an image reference.
     pub pull_prefix: String,
-    /// The registries that it mirrors, as named in `?ns=`.
+    /// The registry hosts that this virtual registry mirrors, as clients name them in the `?ns=` query parameter.
     pub mirrors: Vec<String>,
-    /// Whether pulls without a prefix go to this virtual registry.
+    /// Whether this virtual registry serves the pulls whose path names no virtual registry.
     pub default_mirror: bool,
-    /// The number of images that its last scheduled warm-up could not download.
+    /// The number of images that failed in the registry's last scheduled warm-up (a download ahead of pulls).
     #[serde(default)]
     pub warm_up_failures: u64,
 }
@@ -71,35 +72,36 @@ pub struct FullRegistry {
 /// The position of an upstream in a registry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RegistryUpstream {
-    /// The ID of the link.
+    /// The ID of the link between the registry and the upstream.
     pub id: u64,
-    /// From 1; 1 is asked first.
+    /// The upstream's position in the registry, from 1. The upstream at 1 is asked first.
     pub position: u32,
-    /// The upstream.
+    /// The ID of the upstream.
     pub upstream_id: u64,
 }
 
-/// The settings of a virtual registry that `/api/v4` has.
+/// The settings of a virtual registry that the GitLab-compatible API (`/api/v4`) supports.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RegistryFields {
-    /// Its name: unique in the group, at most 255 characters.
+    /// The name of the virtual registry: unique in the group, at most 255 characters.
     #[schemars(length(max = limits::NAME_MAX), extend("pattern" = LINE))]
     pub name: Option<String>,
-    /// Free text of at most 1024 characters.
+    /// A free-text description of the virtual registry, at most 1024 characters.
     #[schemars(length(max = limits::DESCRIPTION_MAX))]
     pub description: Option<String>,
 }
 
-/// The settings of a virtual registry that `/api/v4` does not have.
+/// The settings of a virtual registry that the GitLab-compatible API (`/api/v4`) does not support.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FullRegistryFields {
     /// Whether pulls need no token.
     pub anonymous_pull: Option<bool>,
-    /// Its address, such as `ci` in `cache.example/ci/library/python`; only for admins. Without one, or with an empty text, it follows
-    /// from the name and the group.
+    /// The path prefix of the virtual registry, such as `ci` in `cache.example/ci/library/python`; only for admins.
+    /// Without one, or with an empty text, it follows from the name and the group.
     #[schemars(length(max = limits::NAME_MAX))]
     pub prefix: Option<String>,
-    /// Whether a name of one word that no upstream has means `library/…` at Docker Hub. That hides a missing hardened image.
+    /// Whether a one-word name such as `alpine` falls back to `library/alpine` at Docker Hub, if no upstream has it.
+    /// With this fallback, a missing hardened image goes unnoticed.
     pub official_images: Option<bool>,
     /// At most 128 rules that deny, replace, pin or hold images, or warn of them. The most specific one that matches decides.
     pub rules: Option<Vec<Rule>>,
@@ -109,7 +111,8 @@ pub struct FullRegistryFields {
 }
 
 impl FullRegistryFields {
-    /// `Some(None)` if the prefix is to follow from the name.
+    /// Validates the prefix. `None` if it is not given, and `Some(None)` if it is to be derived from the registry's
+    /// name.
     pub fn parsed_prefix(&self) -> Result<Option<Option<Prefix>>, FieldError> {
         self.prefix.as_deref().map(Prefix::optional).transpose().map_err(spec::invalid("prefix"))
     }
@@ -120,7 +123,12 @@ impl FullRegistryFields {
 }
 
 impl FullRegistry {
-    /// The one of these registries that has a prefix.
+    /// Finds the link between this registry and an upstream. `None` if the registry does not use the upstream.
+    pub fn link_to(&self, upstream_id: u64) -> Option<&RegistryUpstream> {
+        self.registry_upstreams.iter().find(|link| link.upstream_id == upstream_id)
+    }
+
+    /// The ID of the registry in `all` whose pull prefix is `prefix`.
     pub fn with_prefix(all: &[Self], prefix: &str) -> Option<RegistryId> {
         all.iter().find(|registry| registry.pull_prefix == prefix).map(|registry| RegistryId(registry.common.id))
     }
@@ -157,7 +165,8 @@ impl Spec for RegistrySpec {
 /// All upstreams of a virtual registry.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct UpstreamOrder {
-    /// In lookup order. Only an admin can add one of another group.
+    /// The IDs of the upstreams, in the order in which they are asked. Only an admin can add an upstream of another
+    /// group.
     pub upstream_ids: Vec<u64>,
     /// Confirms that clients without a token may pull from the added upstreams of other groups. Only for admins.
     pub open_shared_upstreams: Option<bool>,
@@ -184,15 +193,17 @@ impl RegistryUpstream {
     }
 }
 
-/// The start of `error` in the audit record of a mirror request that no upstream serves. The value of `ns` follows.
+/// The start of the error for a mirror request whose `?ns=` names a registry that no upstream serves. The value of `ns`
+/// follows. Clients of the API search audit records for this text.
 pub const UNKNOWN_NAMESPACE: &str = "no upstream of the registry stands for ";
-/// Follows that if the request had no registry in its path.
+/// Appended to the error that begins with `UNKNOWN_NAMESPACE` if the request's path names no virtual registry.
 pub const WITHOUT_PATH: &str = ", and the path names no registry";
 
-/// The error for a name whose host no upstream of a registry serves.
+/// The error message for an image name with a registry host, if no upstream of the virtual registry serves that host.
 pub fn unknown_host(host: &Namespace, registry: u64) -> String {
     let word = shell_word(host);
-    // A known registry comes with its settings. Others would conflict with those of the upstream from the first start.
+    // `upstream add` has suitable settings for a known registry. Any other needs `--host-only`, so that it does not
+    // compete with the existing upstream for names without a host.
     let option = if super::KnownRegistry::find(host.as_str()).is_some() { "" } else { " --host-only true" };
     format!(
         "{UNKNOWN_NAMESPACE}{host}: add it with `roadstead upstream add {word} --registry {registry}{option}`, or mark a \

@@ -7,10 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::Time;
 
-/// A rule of a registry or an upstream. An upstream only allows or denies, for all clients and without dates.
+/// A rule that decides how pulls of certain images are handled. Rules of a registry may use all fields. Rules of an
+/// upstream can only allow or deny, and cannot name teams or dates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Rule {
-    /// What it does.
+    /// What the rule does to a matching pull.
     pub effect: Effect,
     /// A pattern of repository names, such as `library/*`; `**` also matches slashes.
     pub image: String,
@@ -18,9 +19,10 @@ pub struct Rule {
     pub tag: Option<String>,
     /// The image to use instead. With `replace`, clients get it; otherwise they are told about it.
     pub instead: Option<String>,
-    /// The reason; shown with a refusal or a warning.
+    /// Why the rule exists; shown with a refusal or a warning.
     pub reason: Option<String>,
-    /// Patterns of the teams or projects that it applies to, such as `shop`, `data/etl/**`, `token:ci` or `anonymous`. Default: all.
+    /// Patterns of the teams or projects that the rule applies to, such as `shop`, `data/etl/**`, `token:ci` or
+    /// `anonymous`. Default: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub teams: Option<Vec<String>>,
     /// A date or a time in UTC, such as `2027-01-15`. Before it, the rule only warns.
@@ -43,19 +45,19 @@ pub struct Rule {
 names! {
     /// The effect of a rule.
     Effect from domain::Effect {
-        /// Allows pulls. At a registry, it is an exception to other rules.
+        /// Allows pulls. In the rules of a registry, this only makes an exception to other rules.
         Allow = "allow",
         /// Denies pulls.
         Deny = "deny",
         /// Serves the image with a warning.
         Warn = "warn",
-        /// Answers a tag with the image `instead`.
+        /// Serves the image in the rule's `instead` field in place of the requested tag.
         Replace = "replace",
-        /// Answers a tag with `digest`.
+        /// Always serves the rule's `digest` for the tag.
         Pin = "pin",
-        /// Answers a tag with the newest digest that has been known for `delay`.
+        /// Delays new digests of a tag: serves the newest digest that has been known for at least the rule's `delay`.
         Cooldown = "cooldown",
-        /// Ends the cooldown of `digest`.
+        /// Serves the rule's `digest` at once, even if a `cooldown` rule would still delay it.
         Release = "release",
     }
 }
@@ -63,7 +65,8 @@ names! {
 /// Changes some rules of a registry in one step, and keeps the others.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct RuleChange {
-    /// Rules to add. Each takes the place of a rule that decides the same for the same teams from the same time.
+    /// Rules to add. A new rule replaces an existing one that decides the same question for the same images, teams and
+    /// start date.
     #[serde(default)]
     pub add: Vec<Rule>,
     /// Rules to remove, as text: `deny library/python for shop`.
@@ -76,7 +79,7 @@ pub struct RuleChange {
 pub struct RuleList {
     /// The rules in order, at most 50. The most specific one that matches decides.
     pub rules: Vec<Rule>,
-    /// Refuses the change unless this is the `updated_at` of the upstream.
+    /// Guards against concurrent edits: the change is refused unless this equals the upstream's current `updated_at`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub if_updated_at: Option<Time>,
 }
@@ -118,7 +121,7 @@ impl Rule {
         domain::Rules::new(Self::parse_each(rules, limits::RULES_MAX)?)
     }
 
-    /// The same for a registry.
+    /// Validates the rules of a virtual registry.
     pub fn parse_for_registry(rules: &[Self]) -> Result<domain::RegistryRules, domain::RulesError> {
         domain::RegistryRules::new(Self::parse_each(rules, limits::REGISTRY_RULES_MAX)?)
     }
@@ -144,13 +147,14 @@ impl Rule {
         domain::Rule::parse(self.effect.into(), &fields)
     }
 
-    /// The rule whose place a new one takes.
+    /// The rule in `rules` that adding `new` would replace, because both decide the same question for the same clients.
     pub fn displaced<'a>(rules: &'a [Self], new: &domain::Rule) -> Option<&'a Self> {
         rules.iter().find(|rule| rule.to_domain().is_ok_and(|rule| rule.has_subject_of(new)))
     }
 
-    /// Whether it is a pin or a release that `declared` has no rule for. These are made by hand during an incident, so the next run of
-    /// `apply` or Terraform must not undo them.
+    /// Whether this is a `pin` or `release` rule that no rule in `declared` supersedes. `declared` holds the rules of a
+    /// configuration file. Operators add such rules by hand during an incident, so the next run of `roadstead apply` or
+    /// Terraform must not remove them.
     pub fn is_manual_beside(&self, declared: &[Self]) -> bool {
         let Some(rule) = self.to_domain().ok().filter(|_| matches!(self.effect, Effect::Pin | Effect::Release)) else {
             return false;
@@ -159,7 +163,7 @@ impl Rule {
     }
 }
 
-/// As the domain prints it.
+/// Formats the rule as one line, such as `deny library/python`.
 impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.to_domain() {
@@ -169,5 +173,6 @@ impl fmt::Display for Rule {
     }
 }
 
-/// Precedes the text of a rule of a registry in the counts of refusals.
+/// In the statistics of refused pulls, this text precedes a rule of a registry, to distinguish it from a rule of an
+/// upstream.
 pub const REFUSED_BY_REGISTRY: &str = "of the registry: ";

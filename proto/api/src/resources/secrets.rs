@@ -6,24 +6,25 @@ use serde::{Deserialize, Serialize};
 pub struct Secrets {
     /// The fingerprint of this gateway's current key.
     pub current_key: String,
-    /// Number of secrets by key.
+    /// How many stored secrets are encrypted with each key.
     pub sealed_under: Vec<SealedUnder>,
 }
 
-/// Number of secrets that a key encrypts.
+/// How many stored secrets are encrypted with one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SealedUnder {
     /// The fingerprint of the key.
     pub key: String,
-    /// Number of secrets.
+    /// The number of secrets that are encrypted with the key.
     pub count: u64,
 }
 
-/// The result of the encryption.
+/// The result of re-encrypting the stored secrets with the current key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Resealed {
-    /// Secrets that were encrypted again.
+    /// The number of secrets that were re-encrypted with the current key.
     pub resealed: u64,
-    /// Secrets still under another key: this gateway's key file lacks that key, or they changed at the same time.
+    /// The number of secrets that are still encrypted with another key. Either this gateway's key file lacks that key,
+    /// or the secret was changed during the re-encryption.
     pub left: u64,
 }

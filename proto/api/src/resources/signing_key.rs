@@ -6,12 +6,12 @@ use crate::Time;
 /// A key that signs Roadstead's own short-lived tokens.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SigningKey {
-    /// Its ID, the `kid` of its tokens.
+    /// The ID of the signing key. It is the `kid` of the tokens that the key signs.
     pub id: u64,
-    /// When it was added.
+    /// When the signing key was added.
     pub created_at: Time,
-    /// When it was retired; null if active.
+    /// When the key was taken out of use for signing; null if it is still active.
     pub retired_at: Option<Time>,
-    /// Whether it signs new tokens.
+    /// Whether the key signs new tokens.
     pub signs: bool,
 }

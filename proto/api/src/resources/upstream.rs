@@ -14,23 +14,23 @@ use crate::Time;
 /// An upstream. Its password is never returned.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Upstream {
-    /// Its ID.
+    /// The ID of the upstream.
     pub id: u64,
-    /// The group it belongs to.
+    /// The ID of the group that the upstream belongs to.
     pub group_id: u64,
-    /// Its URL.
+    /// The URL of the upstream.
     pub url: String,
-    /// Its name.
+    /// The name of the upstream.
     pub name: String,
-    /// Free text.
+    /// A free-text description of the upstream.
     pub description: Option<String>,
     /// Hours that a tag stays fresh, rounded up; 0 means forever.
     pub cache_validity_hours: u64,
     /// User name for the upstream registry; null without credentials.
     pub username: Option<String>,
-    /// When it was created.
+    /// When the upstream was created.
     pub created_at: Time,
-    /// When it last changed.
+    /// When the upstream's settings last changed.
     pub updated_at: Time,
 }
 
@@ -39,7 +39,7 @@ pub struct Upstream {
 pub struct UpstreamOfRegistry {
     #[serde(flatten)]
     pub common: Upstream,
-    /// Its position.
+    /// The upstream's position in the virtual registry.
     pub registry_upstream: UpstreamPosition,
 }
 
@@ -48,7 +48,7 @@ pub struct UpstreamOfRegistry {
 pub struct UpstreamWithRegistries {
     #[serde(flatten)]
     pub common: Upstream,
-    /// Its positions.
+    /// The upstream's position in each virtual registry that uses it.
     pub registry_upstreams: Vec<UpstreamPosition>,
 }
 
@@ -59,7 +59,7 @@ pub struct FullUpstream {
     pub common: Upstream,
     /// Seconds that a tag stays fresh; 0 means forever.
     pub cache_validity_seconds: u64,
-    /// Further seconds that it is served if the upstream fails.
+    /// For how many more seconds a tag that is no longer fresh is served while the upstream fails.
     pub stale_if_error_seconds: u64,
     /// What happens to a cached tag when the upstream answers 404.
     pub on_not_found: OnNotFound,
@@ -67,68 +67,74 @@ pub struct FullUpstream {
     pub on_error: OnError,
     /// The rules that allow or deny images.
     pub rules: Vec<Rule>,
-    /// Patterns of images that only this upstream of a registry is asked for. If there are any, it is asked for no others.
+    /// Patterns of the images that are reserved for this upstream: a virtual registry asks no other upstream for them.
+    /// If the list is not empty, this upstream is asked for no other images.
     pub owns: Vec<String>,
     /// Certificate authorities (PEM) that are trusted for this upstream in addition; null if none.
     pub ca: Option<String>,
-    /// The registry that it is a mirror of, such as `docker.io`; null if none.
+    /// The registry that the upstream is a mirror of, such as `docker.io`; null if none.
     pub stands_for: Option<String>,
-    /// Whether it is asked only by pulls that name its host.
+    /// Whether the upstream is asked only if the image name contains its host, as in `ghcr.io/org/app`.
     pub host_only: bool,
-    /// Where its password comes from.
+    /// Where the upstream's password comes from.
     pub auth: AuthMethod,
-    /// The role or account that it acts as, or the user name for a file; null if none, and for other groups.
+    /// The cloud role or account that the upstream signs in as, or the user name that goes with a password file. Null
+    /// if there is none, or if the caller belongs to another group.
     pub auth_as: Option<String>,
-    /// The path of its password on each gateway; null if none, and for other groups.
+    /// The path of the upstream's password file on each gateway. Null if there is none, or if the caller belongs to
+    /// another group.
     pub auth_file: Option<String>,
-    /// The host on another domain that may get the credentials as its token endpoint; null if none.
+    /// A host outside the registry's domain that may receive the credentials, if the registry names it as its token
+    /// endpoint; null if none.
     pub token_host: Option<String>,
-    /// Whether its images count as hardened in the adoption report.
+    /// Whether the upstream's images count as hardened in the report on the adoption of hardened images.
     pub hardened: bool,
-    /// Exceptions that name the images here that replace others, such as `golang:* = golang:1.25-dev`.
+    /// Manual mappings from pulled images to their hardened replacements at this upstream, such as
+    /// `golang:* = golang:1.25-dev`.
     pub counterparts: Vec<String>,
-    /// Its positions in virtual registries.
+    /// The upstream's position in each virtual registry that uses it.
     pub registry_upstreams: Vec<UpstreamPosition>,
-    /// Why its last request failed at a gateway of the cluster; null if no gateway reports a failure.
+    /// Why the last request to this upstream failed at a gateway of the cluster; null if no gateway reports a failure.
     pub failure: Option<UpstreamFailure>,
-    /// What is left of its pull limit; null if it has reported none within the window of the limit.
+    /// How much of the upstream's pull rate limit is left; null if the upstream has reported no limit for the current
+    /// time window.
     pub pull_limit: Option<PullLimit>,
 }
 
 /// The pull limit that an upstream has last reported to a gateway of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PullLimit {
-    /// Pulls in a window; null if the upstream does not tell.
+    /// The number of pulls that the upstream allows in one rate-limit window; null if it does not report that.
     pub limit: Option<u64>,
-    /// Pulls left.
+    /// The number of pulls that are left in the current rate-limit window.
     pub remaining: u64,
-    /// When the window ends at the latest.
+    /// The latest time at which the current rate-limit window ends.
     pub until: Time,
-    /// Whether so few are left that tags stay valid for longer.
+    /// Whether so few pulls are left that the gateway keeps cached tags fresh for longer, to save requests.
     pub is_low: bool,
 }
 
-/// The last request of a gateway to an upstream failed, or its last sign-in.
+/// The failure of a gateway's last request to an upstream, or of its last sign-in there.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UpstreamFailure {
-    /// When it failed.
+    /// When the request or the sign-in failed.
     pub at: Time,
     /// The gateway that sent the request. Its log has the details.
     pub gateway: String,
-    /// The cause.
+    /// Why the request to the upstream failed.
     pub cause: String,
     /// Whether the upstream refuses the stored credentials.
     pub refuses_credentials: bool,
 }
 
-/// A position in a virtual registry.
+/// The position of an upstream in a virtual registry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UpstreamPosition {
-    /// The ID of the link.
+    /// The ID of the link between the registry and the upstream.
     pub id: u64,
-    /// The virtual registry.
+    /// The ID of the virtual registry that uses the upstream.
     pub registry_id: u64,
-    /// From 1; 1 is asked first.
+    /// The upstream's position in the registry, from 1. The upstream at 1 is asked first.
     pub position: u32,
 }
 
@@ -136,10 +142,10 @@ names! {
     /// What happens to a cached tag when the upstream answers 404.
     #[derive(Default)]
     OnNotFound from domain::OnNotFound {
-        /// It is served for 24 hours.
+        /// The cached tag is served for 24 more hours.
         #[default]
         Stale = "stale",
-        /// It is no longer served.
+        /// The cached tag is no longer served.
         Gone = "gone",
     }
 }
@@ -164,7 +170,7 @@ pub struct UpstreamQuery {
     pub upstream_name: Option<String>,
 }
 
-/// Rounds up to whole units, because 0 means forever.
+/// Converts a duration to whole units. It rounds up, so that a short duration does not become 0, which means forever.
 fn rounded_up(span: Duration, unit: Duration) -> u64 {
     u64::try_from(span.as_millis().div_ceil(unit.as_millis())).unwrap_or(u64::MAX)
 }
@@ -178,7 +184,7 @@ impl From<&domain::Upstream> for Upstream {
             url: settings.url.as_str().to_owned(),
             name: settings.name.clone(),
             description: settings.description.clone(),
-            cache_validity_hours: rounded_up(settings.validity, Duration::from_secs(3600)),
+            cache_validity_hours: rounded_up(settings.validity, Duration::from_hours(1)),
             username: settings.credentials.as_ref().map(|credentials| credentials.username.clone()),
             created_at: upstream.created_at.into(),
             updated_at: upstream.updated_at.into(),
@@ -187,20 +193,22 @@ impl From<&domain::Upstream> for Upstream {
 }
 
 impl UpstreamFailure {
-    /// Whether no new password can be obtained. The last one may still be valid.
+    /// Whether the gateway failed to obtain a new password for the upstream from its cloud provider or its password
+    /// file. The previous password may still be valid.
     pub fn is_of_renewal(&self) -> bool {
         self.cause.contains(domain::NOT_RENEWED)
     }
 }
 
 impl FullUpstream {
-    /// The user or role that it signs in as, for people. `None` if it is anonymous.
+    /// The user or role that the upstream signs in as, for display. `None` if the upstream is anonymous.
     pub fn account(&self) -> Option<String> {
         let of_machine = || (self.auth != AuthMethod::Password).then(|| format!("({})", self.auth));
         self.auth_as.clone().or_else(|| self.common.username.clone()).or_else(of_machine)
     }
 
-    /// Settings with the fields that decide what the name of an image means at this upstream. `None` if one is invalid.
+    /// Rebuilds the settings that decide which image names this upstream serves: its name, URL, rules, `owns`,
+    /// `host_only` and `stands_for`. All others are defaults. `None` if a field is invalid.
     pub fn naming(&self) -> Option<domain::UpstreamSettings> {
         Some(domain::UpstreamSettings {
             rules: Rule::parse(&self.rules).ok()?,
@@ -212,7 +220,7 @@ impl FullUpstream {
     }
 }
 
-/// Without its positions and its health.
+/// Leaves `registry_upstreams`, `failure` and `pull_limit` empty. The caller fills them in.
 impl From<&domain::Upstream> for FullUpstream {
     fn from(upstream: &domain::Upstream) -> Self {
         let settings = &upstream.settings;

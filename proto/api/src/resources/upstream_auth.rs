@@ -1,4 +1,4 @@
-//! The settings for passwords that change, and who may set them.
+//! The settings of an upstream whose password comes from a file or a cloud, and the checks of who may set them.
 
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::configuration::upstream::{self as domain, UpstreamSettings};
@@ -13,16 +13,16 @@ names! {
     /// Where the password of an upstream comes from.
     #[derive(Default)]
     AuthMethod from domain::AuthMethod {
-        /// It is stored, if there is one.
+        /// The password, if any, is stored with the upstream's settings.
         #[default]
         Password = "password",
-        /// From a file on each gateway.
+        /// The password is read from a file on each gateway.
         File = "file",
-        /// From Amazon ECR.
+        /// A short-lived password is obtained from Amazon ECR.
         Aws = "aws",
-        /// From Google Cloud, for Artifact Registry.
+        /// A short-lived password for Artifact Registry is obtained from Google Cloud.
         Google = "google",
-        /// From Azure Container Registry.
+        /// A short-lived password is obtained from Azure Container Registry.
         Azure = "azure",
     }
 }
@@ -30,8 +30,9 @@ names! {
 /// How an upstream gets a password that changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuthFields {
-    /// Where its password comes from: it is stored (`password`), in a `file`, or renewed at `aws`, `google` or `azure`. For a cloud, user
-    /// name and password are its keys; without them, the identity of the machine is used, which takes an admin. Default: `password`.
+    /// Where the upstream's password comes from: it is stored (`password`), in a `file`, or renewed at `aws`, `google`
+    /// or `azure`. For a cloud, user name and password are its keys; without them, the identity of the machine is used,
+    /// which takes an admin. Default: `password`.
     pub auth: Option<AuthMethod>,
     /// The role to assume (`aws`), the service account to impersonate (`google`), the client ID of a managed identity (`azure`), or the
     /// user name (`file`). An empty text removes it.
@@ -61,7 +62,8 @@ impl AuthFields {
     }
 }
 
-/// Checks that the way an upstream signs in fits its other settings, and that a caller with the role `by` may change them from `before`.
+/// Checks that the authentication settings in `after` are consistent, and that a caller with the role `by` may make the
+/// change from `before`.
 pub fn check_auth(before: Option<&UpstreamSettings>, after: &UpstreamSettings, by: Role) -> Result<(), FieldError> {
     use domain::AuthMethod::{Aws, Azure, File, Google, Password};
     let UpstreamSettings {

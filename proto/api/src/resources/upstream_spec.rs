@@ -16,6 +16,7 @@ use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings, Upstr
 use roadstead_proto::epoch::Epoch;
 use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::limits;
+pub use roadstead_proto::metadata::refusal::DUPLICATE_UPSTREAM;
 use roadstead_proto::time::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -25,12 +26,10 @@ use super::{AuthFields, FullRegistry, FullUpstream, GroupName, OnError, OnNotFou
 use crate::schema::LINE;
 use crate::spec::{self, FieldError, Spec, invalid};
 
-/// The maximum of GitLab's database column, some 245,000 years.
+/// The longest time that a tag can stay fresh, in hours (some 245,000 years). It is the maximum of the corresponding
+/// database column in GitLab.
 const HOURS_MAX: u64 = i32::MAX as u64;
 const HOUR: u64 = 3600;
-
-/// Part of the refusal of an upstream whose address and account another one of its group has.
-pub const DUPLICATE_UPSTREAM: &str = "already has an upstream with the same credentials";
 
 /// The address of an upstream and the credentials for it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -48,7 +47,7 @@ pub struct ConnectionFields {
     pub password: Option<Secret>,
 }
 
-/// The settings of an upstream that `/api/v4` has.
+/// The settings of an upstream that the GitLab-compatible API (`/api/v4`) supports.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UpstreamFields {
     #[serde(flatten)]
@@ -114,8 +113,8 @@ pub struct UnlinkedUpstreamFields {
 }
 
 impl UpstreamSpec {
-    /// Validates the given fields and writes them to `settings`, on behalf of a caller with the role `by`. The credentials are
-    /// only validated, because storing them takes the secret key.
+    /// Validates the given fields and writes them to `settings`, on behalf of a caller with the role `by`. The
+    /// credentials are validated but not written, because only a gateway has the key to encrypt them.
     pub fn apply(&self, settings: &mut UpstreamSettings, by: Role) -> Result<(), FieldError> {
         self.common.connection.check_credentials()?;
         if let Some(url) = self.common.connection.parsed_url()? {
@@ -173,7 +172,8 @@ impl UpstreamSpec {
         Ok(())
     }
 
-    /// The upstream of a group that has the same address and user, so that this one would be refused as a duplicate.
+    /// Finds an upstream of `group` with the same address and account. If there is one, the server refuses to create
+    /// this upstream.
     pub fn duplicate_in<'a>(&self, all: &'a [FullUpstream], group: u64) -> Option<&'a FullUpstream> {
         let (url, new) = (self.common.connection.parsed_url().ok()??, self.stored().ok()?);
         all.iter().filter(|one| one.common.group_id == group).find(|one| {
@@ -183,7 +183,8 @@ impl UpstreamSpec {
         })
     }
 
-    /// The upstream that would keep the names with this one's host, if this one were added to a registry.
+    /// Checks for a conflict if this upstream were added to `registry`: an existing upstream may already serve the same
+    /// registry host, and would keep getting all pulls that name that host.
     pub fn host_conflict<'a>(&self, registry: &FullRegistry, all: &'a [FullUpstream]) -> Option<HostConflict<'a>> {
         let group = registry.common.group_id;
         let is_linked =
@@ -193,7 +194,9 @@ impl UpstreamSpec {
             Some(existing) => existing.naming()?,
             None => serde_json::from_value::<FullUpstream>(self.stored().ok()?).ok()?.naming()?,
         };
-        // As at the gateway: `stands_for` comes before the name, that before the address, and other groups come last.
+        // Ranks how well an upstream matches a registry host, as the gateway does: by the registry that it mirrors
+        // (`stands_for`) first, then by its name, then by its URL. Upstreams of other groups rank last, so they are not
+        // considered here.
         let rank = |one: &UpstreamSettings, host: &Namespace| {
             let hosts = [one.stands_for.clone(), Namespace::host(&one.name).ok(), one.url.namespace()];
             hosts.iter().position(|own| own.as_ref().is_some_and(|own| own.is_same_registry(host)))
@@ -216,14 +219,15 @@ impl UpstreamSpec {
         })
     }
 
-    /// The settings that are neither the default nor those of `existing`, and so would be lost by using that in its place.
+    /// The settings of this specification that differ both from their defaults and from `existing`. They are lost if
+    /// `existing` is used instead of a new upstream.
     pub fn differences(&self, existing: &FullUpstream) -> Vec<&'static str> {
         let (new, reported) = (self.stored().unwrap_or_default(), json!(existing));
         let differs = |field: &&spec::Field| ![&field.default, &reported[&field.name]].contains(&&new[&field.name]);
         spec::upstream_settings().filter(differs).map(spec::Field::key).collect()
     }
 
-    /// Collects values of [`spec::upstream_settings`], by the names of their fields.
+    /// Builds the settings from a map of field names to values. The fields are those of [`spec::upstream_settings`].
     ///
     /// # Errors
     /// If a value does not have the type of its field.
@@ -232,13 +236,14 @@ impl UpstreamSpec {
     }
 }
 
-/// A registry already has an upstream for the host of a new one.
+/// A conflict when an upstream is added: the virtual registry already has an upstream for the same registry host.
 #[derive(Debug)]
 pub struct HostConflict<'a> {
     pub host: Namespace,
-    /// The upstream that gets the names with this host.
+    /// The existing upstream, which keeps getting the image names with this host.
     pub upstream: &'a FullUpstream,
-    /// Whether no other name would reach the new upstream either.
+    /// Whether the new upstream would never be asked at all: it only serves image names that contain one of its hosts,
+    /// and existing upstreams get all of those.
     pub is_never_asked: bool,
 }
 
@@ -287,7 +292,7 @@ impl ConnectionFields {
     }
 }
 
-/// `count` units of `unit` seconds each.
+/// Converts `count` units of `unit` seconds each to a duration. Fails if `count` is negative or too large.
 fn duration(count: i64, unit: u64) -> Result<Duration, String> {
     let most = HOURS_MAX * HOUR / unit;
     let count = u64::try_from(count).ok().filter(|count| *count <= most);

@@ -14,7 +14,7 @@ pub struct WarmUpFields {
     /// At most 1,000 images, such as `nginx:1.27` or `quay.io/prometheus/prometheus`.
     #[schemars(length(max = WARM_UP_IMAGES_MAX), inner(length(max = WARM_UP_TEXT_MAX)))]
     pub images: Vec<String>,
-    /// Platforms of images that exist for several. Default: `linux/amd64`.
+    /// The platforms to download of multi-platform images. Default: `linux/amd64`.
     #[schemars(length(max = WARM_UP_PLATFORMS_MAX), inner(length(max = WARM_UP_TEXT_MAX)))]
     pub platforms: Option<Vec<String>>,
 }
@@ -34,58 +34,59 @@ pub struct WarmUpSpec {
 pub struct ScheduledWarmUp {
     /// Image references as in a Kubernetes manifest.
     pub images: Vec<String>,
-    /// Platforms of images that exist for several.
+    /// The platforms to download of multi-platform images.
     pub platforms: Vec<String>,
     /// Hours between two downloads.
     pub every_hours: u32,
-    /// The run of this list that ended last, in any region; absent until one has ended.
+    /// The most recently finished download of the scheduled images, in any region; absent until one has finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_run: Option<WarmUpRun>,
 }
 
-/// The result of a scheduled warm-up.
+/// The result of one run of a scheduled warm-up, which downloads images before clients pull them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WarmUpRun {
-    /// When it ended.
+    /// When the warm-up run ended.
     pub ended_at: Time,
     /// The number of images that could not be downloaded.
     pub failed: u64,
-    /// The first 10 of them.
+    /// The first 10 images that could not be downloaded.
     pub failures: Vec<WarmUpFailure>,
 }
 
 /// An image that a scheduled warm-up could not download.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WarmUpFailure {
-    /// The image, as the list has it.
+    /// The image, as it is written in the list of images to download.
     pub image: String,
-    /// Why it could not be downloaded.
+    /// Why the image could not be downloaded.
     pub error: String,
 }
 
-/// How much of an image is stored. The last line of each image has a `digest` and all bytes, or an `error`.
+/// A progress report for an image that is downloaded ahead of pulls. The response has one report per line. The last
+/// report of an image has either its `digest` and all bytes stored, or an `error`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WarmedImage {
     /// The image, as requested.
     pub image: String,
-    /// The repository that the name means; null until the image is stored.
+    /// The repository that the requested name resolved to; null until the image is stored.
     pub repository: Option<String>,
-    /// The name of the upstream that it comes from; null until then.
+    /// The name of the upstream that the image comes from; null until the image is stored.
     pub upstream: Option<String>,
-    /// The digest that it names; null until it is known.
+    /// The digest of the image's manifest; null until it is known.
     pub digest: Option<String>,
-    /// The size of its layers and configurations.
+    /// The size of the image's layers and configurations, in bytes.
     pub bytes: u64,
-    /// The part of it that is stored or being downloaded.
+    /// The part of `bytes` that is stored or being downloaded.
     pub stored_bytes: u64,
     /// Whether the image is stored.
     pub is_complete: bool,
-    /// Why it could not be downloaded.
+    /// Why the image could not be downloaded.
     pub error: Option<String>,
 }
 
 impl WarmedImage {
-    /// The last line of an image that could not be downloaded.
+    /// The final progress line for an image that could not be downloaded.
     pub fn failed(image: String, error: String) -> Self {
         Self {
             image,
@@ -100,10 +101,10 @@ impl WarmedImage {
     }
 }
 
-/// Most images of one warm-up.
+/// The maximum number of images in one warm-up (a download of images before clients pull them).
 pub const WARM_UP_IMAGES_MAX: usize = 1000;
 const WARM_UP_PLATFORMS_MAX: usize = 20;
-/// Longest image reference or platform.
+/// The maximum length of an image reference or a platform name in a warm-up request.
 pub const WARM_UP_TEXT_MAX: usize = 512;
 /// The default time between two scheduled warm-ups.
 pub const WARM_UP_HOURS_DEFAULT: u32 = 24;
@@ -130,14 +131,15 @@ impl WarmUpFields {
         platforms.iter().map(parse).collect()
     }
 
-    /// The images without pull commands. A pasted command may contain a password, which must not be stored or logged.
+    /// The images, with any surrounding pull command (`docker pull …`) removed. A pasted command may contain a
+    /// password, which must not be stored or logged.
     pub fn image_names(&self) -> Vec<String> {
         self.images.iter().map(|image| without_command(image).to_owned()).collect()
     }
 }
 
 impl WarmUpSpec {
-    /// Validates the fields, and returns the warm-up that a registry stores.
+    /// Validates the fields, and converts them to the download schedule that is stored with a virtual registry.
     pub fn scheduled(&self) -> Result<domain::WarmUp, FieldError> {
         let platforms = self.warm_up.checked_platforms()?.iter().map(ToString::to_string).collect();
         let images = self.warm_up.image_names();

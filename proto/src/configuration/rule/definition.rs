@@ -11,23 +11,23 @@ use crate::image::pattern::{PatternInput, Specificity};
 use crate::limits;
 use crate::time::Timestamp;
 
-/// Most teams of a rule. Each is evaluated on every pull.
+/// Most team patterns in one rule. Each is evaluated on every pull.
 const TEAMS_MAX: usize = 50;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Effect {
-    /// At a registry, it is only an exception to the rules that deny, replace or warn.
+    /// Allows the pull. In the rules of a registry, this only makes an exception to rules that deny, replace or warn.
     Allow,
     Deny,
     /// Serves the image with a warning.
     Warn,
-    /// Answers a tag with the image `instead`.
+    /// Serves the image in the rule's `instead` field when a tag is requested.
     Replace,
-    /// Answers a tag with `digest`.
+    /// Fixes a tag to the rule's `digest`.
     Pin,
-    /// Answers a tag with the newest digest that has been known for `delay`.
+    /// Holds new digests of a tag back: serves the newest digest that has been known for at least the rule's `delay`.
     Cooldown,
-    /// Ends the cooldown of `digest`.
+    /// Serves the rule's `digest` at once, even if a `Cooldown` rule would still hold it back as too new.
     Release,
 }
 
@@ -44,29 +44,31 @@ pub struct NoteError;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Rule {
     pub effect: Effect,
-    /// The images that it applies to.
+    /// The images that the rule applies to.
     pub image: ImagePattern,
-    /// The tags that it applies to; `None` means all tags, and digests.
+    /// The tags that the rule applies to; `None` means all tags, and digests.
     pub tag: Option<TagPattern>,
     /// The image to use instead. It is only advice, except with [`Effect::Replace`].
     pub instead: Option<Note>,
     /// Why the rule exists.
     pub reason: Option<Note>,
-    /// The clients that it applies to; empty means all.
+    /// The clients that the rule applies to; empty means all.
     pub teams: Vec<TeamPattern>,
     /// Before this time, the rule only warns.
     pub from: Option<Timestamp>,
     /// From this time, the rule has no effect.
     pub until: Option<Timestamp>,
-    /// Only for a pin and a release.
+    /// The digest that a `pin` or `release` rule names. `None` for other effects.
     pub digest: Option<Digest>,
-    /// Only for a cooldown; at most [`limits::COOLDOWN_MAX`].
+    /// How long a `cooldown` rule holds a new digest back; at most [`limits::COOLDOWN_MAX`]. `None` for other effects.
     pub delay: Option<Duration>,
-    /// Whether a cooldown also holds the first digest of a tag, and digests without a tag.
+    /// For a `cooldown` rule, which delays new digests: whether the pull is refused if there is no older digest to
+    /// serve instead. That concerns the first digest of a tag, and digests without a tag.
     pub strict: bool,
 }
 
-/// The fields of a [`Rule`] as texts. An empty text means that the field is not set, because forms cannot express it otherwise.
+/// The fields of a [`Rule`] as unparsed text. An empty text means that the field is not set, because an HTML form has
+/// no other way to say so.
 #[derive(Debug, Clone, Default)]
 pub struct RuleFields<'a> {
     pub image: &'a str,
@@ -74,26 +76,26 @@ pub struct RuleFields<'a> {
     pub instead: &'a str,
     pub reason: &'a str,
     pub teams: Vec<&'a str>,
-    /// A date, or a time of RFC 3339 in UTC, like `until`.
+    /// A date, or an RFC 3339 time in UTC. `until` has the same format.
     pub from: &'a str,
     pub until: &'a str,
     pub digest: &'a str,
-    /// Such as `3d`.
+    /// A duration such as `3d`.
     pub delay: &'a str,
     pub strict: bool,
 }
 
-/// Why rules cannot be those of an upstream or a registry.
+/// Why a list of rules is invalid for an upstream or a registry.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RulesError {
     #[error("are more than {0}")]
     TooMany(usize),
-    /// The rule with this number, counted from 1.
+    /// The number of the invalid rule, counted from 1, and the reason.
     #[error("rule {0}: {1}")]
     Rule(usize, String),
 }
 
-/// How specific a rule is; the greatest decides.
+/// A sort key for how specific a rule is. Among matching rules, the one with the greatest key decides.
 pub(super) type Precedence = (Specificity, TagSpecificity, bool, bool, Option<Timestamp>, bool, bool);
 
 /// A single tag is narrower than a tag pattern, which is narrower than all tags.
@@ -120,7 +122,8 @@ impl Effect {
         }
     }
 
-    /// Of the matching rules whose effects compete, one decides.
+    /// Whether rules with these two effects exclude each other, so that only the most specific matching one applies.
+    /// `allow`, `deny` and `replace` compete with each other. Every other effect competes only with itself.
     pub(super) fn competes_with(self, other: Self) -> bool {
         let is_about_name = |effect| matches!(effect, Self::Allow | Self::Deny | Self::Replace);
         self == other || (is_about_name(self) && is_about_name(other))
@@ -161,7 +164,7 @@ fn parse_delay(text: &str) -> Result<Duration, &'static str> {
 }
 
 impl Rule {
-    /// A rule for all tags and all clients, without an end.
+    /// Creates a rule that applies to all tags and all clients, and has no start or end date.
     pub fn new(effect: Effect, image: ImagePattern) -> Self {
         Self {
             effect,
@@ -210,7 +213,8 @@ impl Rule {
         rule.check().map(|_| rule)
     }
 
-    /// Checks that the fields fit the effect, and returns the replacement if it has one.
+    /// Checks that the rule has the fields that its effect requires, and no others. Returns the parsed replacement of a
+    /// `replace` rule.
     pub(super) fn check(&self) -> Result<Option<Replacement>, String> {
         let effect = self.effect;
         let has_digest = matches!(effect, Effect::Pin | Effect::Release);
@@ -242,7 +246,7 @@ impl Rule {
         replacement.transpose().map_err(|reason| format!("instead {reason}"))
     }
 
-    /// Whether the rule has its effect at this time.
+    /// Whether the time `at` lies between the rule's start and end dates.
     pub fn is_in_force(&self, at: Timestamp) -> bool {
         self.from.is_none_or(|from| from <= at) && !self.has_ended(at)
     }
@@ -251,8 +255,11 @@ impl Rule {
         self.until.is_some_and(|until| until <= now)
     }
 
-    /// Whether both decide the same question for the same clients, so that a list needs only one of them. A rule with an end is an
-    /// exception to one without, which applies again afterwards. A tag has one pin.
+    /// Whether both rules decide the same question for the same images and clients, so that a list needs only one of
+    /// them.
+    ///
+    /// A rule with an end date does not duplicate one without: it is a temporary exception, after which the other rule
+    /// applies again. Two pins of one tag are duplicates whatever their dates are.
     pub fn has_subject_of(&self, other: &Self) -> bool {
         self.effect.competes_with(other.effect)
             && (&self.image, &self.tag, &self.teams) == (&other.image, &other.tag, &other.teams)
@@ -263,7 +270,7 @@ impl Rule {
             }
     }
 
-    /// No tag stands for digests, and for the repository as a whole.
+    /// Whether the rule applies to a tag. `tag` is `None` for a request by digest, or for the repository as a whole.
     pub(super) fn matches_tag(&self, tag: Option<&PatternInput<'_>>) -> bool {
         match (&self.tag, tag) {
             (_, None) if self.effect == Effect::Replace => false,

@@ -1,10 +1,13 @@
-//! Decides which image a name stands for: a pure function of the rules of a registry, the history of a tag and the time.
+//! Decides which image a client gets for a name. The decision is a pure function of the registry's rules, the tag's
+//! history and the time.
 //!
-//! Pulls, stale answers, warm-ups, explanations, trials and the eviction all decide here.
+//! All code that evaluates these rules uses this module, including pulls, dry runs and the eviction. There are three
+//! steps:
 //!
 //! 1. [`ImageRules::verdict`] refuses the name, or replaces it with another.
-//! 2. [`ImageRules::choose`] selects the digest of the tag: by a pin, else by a cooldown, else the current one.
-//! 3. [`ImageRules::choose_digest`] refuses a manifest that is requested by its digest while step 2 holds it back.
+//! 2. [`ImageRules::choose`] selects the tag's digest: a pinned one, else one old enough for a cooldown rule (which
+//!    delays new digests), else the current one.
+//! 3. [`ImageRules::choose_digest`] refuses a request by digest for a manifest that step 2 still holds back.
 
 use std::time::Duration;
 
@@ -17,7 +20,7 @@ use crate::image::pattern::PatternInput;
 use crate::limits;
 use crate::time::Timestamp;
 
-/// One bit for each rule, in the order of their precedence.
+/// A set of rules as a bitmask. Bit `n` stands for the rule at index `n` in the order of precedence.
 type Selection = u128;
 const _: () = assert!(limits::REGISTRY_RULES_MAX <= Selection::BITS as usize);
 
@@ -30,16 +33,18 @@ pub struct ImageRules {
     now: Timestamp,
 }
 
-/// The digest that a pin or a cooldown selects for a tag.
+/// The digest that a rule selects for a tag. A `pin` rule fixes the digest, and a `cooldown` rule delays new digests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Choice<'a> {
     pub digest: Digest,
     pub rule: &'a RegistryRule,
-    /// Whether it is younger than the cooldown, and served because it is the first digest of the tag.
+    /// Whether the digest is served although it is newer than the rule's minimum age, because the tag has no older
+    /// digest.
     pub is_young: bool,
 }
 
-/// A cooldown leaves nothing to serve.
+/// A pull is refused because every digest that could be served is newer than the minimum age that a `cooldown` rule
+/// demands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Held<'a> {
     pub rule: &'a RegistryRule,
@@ -47,7 +52,8 @@ pub struct Held<'a> {
 }
 
 impl<'a> Choice<'a> {
-    /// What the client is told. A cooldown that works as intended is not worth a warning.
+    /// The warning to send to the client, if the tag is pinned, or if the served digest is newer than a `cooldown`
+    /// rule's minimum age. There is no warning if such a rule simply serves an older digest.
     pub fn notice(&self) -> Option<&'a Notice> {
         (self.is_young || self.rule.rule.effect == Effect::Pin).then_some(&self.rule.notice)
     }
@@ -58,14 +64,15 @@ fn select(rules: &RegistryRules, is_selected: impl Fn(&RegistryRule) -> bool) ->
     selected.fold(0, |selection, (at, _)| selection | 1 << at)
 }
 
-/// Rules apply to signatures as to the digest of their image.
+/// Prepares a tag for pattern matching. A signature tag (such as `sha256-<hex>.sig`) gives `None`, so that rules treat
+/// it like a request for the signed image's digest.
 fn input(tag: Option<&Tag>) -> Option<PatternInput<'_>> {
     tag.filter(|tag| tag.subject().is_none()).map(|tag| PatternInput::new(tag.as_str()))
 }
 
 impl ImageRules {
-    /// The rules for a client, and for no repository yet. `account` returns a label such as `job:shop/checkout`. It is called only if a
-    /// rule names teams.
+    /// Selects the rules that apply to a client. No rule matches until `with_name` adds a repository. `account` returns
+    /// the client's label, such as `job:shop/checkout`, and is called only if a rule names teams.
     pub fn of_client(rules: &RegistryRules, account: impl FnOnce() -> String, now: Timestamp) -> Self {
         let has_teams = rules.by_precedence().iter().any(|one| !one.rule.teams.is_empty());
         let account = if has_teams { account() } else { String::new() };
@@ -74,12 +81,13 @@ impl ImageRules {
         Self { rules: rules.clone(), of_client, of_image: 0, now }
     }
 
-    /// The rules for any client, and for no repository yet.
+    /// Selects all rules, whichever teams they name. No rule matches until `with_name` adds a repository.
     pub fn of_all_clients(rules: &RegistryRules, now: Timestamp) -> Self {
         Self { rules: rules.clone(), of_client: Selection::MAX, of_image: 0, now }
     }
 
-    /// Adds the rules that match a name. An official image has two names.
+    /// Adds the rules whose image pattern matches `repository`. Call it twice for an official image of Docker Hub,
+    /// which has two names: `python` and `library/python`.
     #[must_use]
     pub fn with_name(mut self, repository: &RepositoryName) -> Self {
         if !self.rules.is_empty() {
@@ -89,14 +97,15 @@ impl ImageRules {
         self
     }
 
-    /// The rules for the image that replaces this one. That is not replaced again, so that no circle can form.
+    /// The rules for `repository`, which a `replace` rule has substituted for the requested one. `replace` rules are
+    /// left out, so that replacements cannot form a loop.
     #[must_use]
     pub fn of_replacement(&self, repository: &RepositoryName) -> Self {
         let of_client = self.of_client & select(&self.rules, |one| one.rule.effect != Effect::Replace);
         Self { of_client, of_image: 0, ..self.clone() }.with_name(repository)
     }
 
-    /// The same rules without one of them.
+    /// Returns a copy from which `rule` is removed.
     #[must_use]
     pub fn without(&self, rule: &RegistryRule) -> Self {
         Self { of_image: self.of_image & select(&self.rules, |one| one.number != rule.number), ..self.clone() }
@@ -111,7 +120,8 @@ impl ImageRules {
         self.of_image == 0
     }
 
-    /// The most specific first, also those that are not in force.
+    /// The rules that match the client and the repository, the most specific first. Includes rules that have not begun
+    /// yet or have ended.
     fn matching(&self) -> impl Iterator<Item = &RegistryRule> {
         let mut left = self.of_image;
         std::iter::from_fn(move || {
@@ -125,7 +135,8 @@ impl ImageRules {
         self.matching().filter(move |one| one.rule.effect == effect && one.rule.is_in_force(self.now))
     }
 
-    /// The rule that decides at a time, of those that compete with this effect.
+    /// The most specific rule that matches `tag` and is in force at the time `at`. Only rules with `effect` are
+    /// considered, except that `allow`, `deny` and `replace` rules are always considered together.
     pub fn deciding(&self, effect: Effect, tag: Option<&Tag>, at: Timestamp) -> Option<&RegistryRule> {
         let mut competing =
             self.matching().filter(|one| one.rule.effect.competes_with(effect) && one.rule.is_in_force(at));
@@ -134,17 +145,20 @@ impl ImageRules {
         [first].into_iter().chain(competing).find(|one| one.rule.matches_tag(tag.as_ref()))
     }
 
-    /// The rule that refuses or replaces a tag now. No tag stands for digests, which are never replaced.
+    /// The rule that denies or replaces the tag now, if any. `tag` is `None` for a request by digest, which is never
+    /// replaced.
     pub fn verdict(&self, tag: Option<&Tag>) -> Option<&RegistryRule> {
         self.deciding(Effect::Deny, tag, self.now).filter(|one| one.rule.effect != Effect::Allow)
     }
 
-    /// The rules that replace any tag at any time. A client continues by digest under the name that it has requested.
+    /// All `replace` rules for the repository, whatever their tags and dates are. A client that got a replacement's
+    /// manifest requests its layers by digest under the original name, so those requests need these rules too.
     pub fn replacing(&self) -> impl Iterator<Item = &RegistryRule> {
         self.matching().filter(|one| one.rule.effect == Effect::Replace)
     }
 
-    /// The next rule that will decide from its date, or else a rule that warns of the image.
+    /// The warning for a pull, and the rule that causes it. If a rule will start to apply to the image on a future
+    /// date, the warning announces the earliest such rule. Otherwise it comes from a `warn` rule.
     pub fn warning(&self, tag: Option<&Tag>) -> Option<(&RegistryRule, &Notice)> {
         let will_decide = |one: &&RegistryRule| {
             let from = one.rule.from.filter(|from| *from > self.now);
@@ -163,10 +177,12 @@ impl ImageRules {
         (!is_exempt).then_some((warning, &warning.notice))
     }
 
-    /// Selects the digest of a tag. `None` if no rule applies, so that the tag stands for its current digest. A pin needs no history.
+    /// Selects the digest to serve for a tag under a `pin` rule (which fixes it) or a `cooldown` rule (which delays new
+    /// digests). `None` if no such rule applies, so that the tag's current digest is served. `history` is only used for
+    /// cooldowns.
     ///
     /// # Errors
-    /// If a strict cooldown holds all digests.
+    /// If a strict cooldown holds back all digests of the tag.
     pub fn choose(&self, tag: &Tag, history: &[SeenDigest]) -> Result<Option<Choice<'_>>, Held<'_>> {
         if self.is_empty() || tag.subject().is_some() {
             return Ok(None);
@@ -188,7 +204,8 @@ impl ImageRules {
         }
     }
 
-    /// When a digest of a tag is old enough for its cooldown. `None` if it is, or if it was released.
+    /// Until when a `cooldown` rule keeps this new digest of the tag from being served. `None` if no such rule applies,
+    /// if the digest is old enough, or if a `release` rule exempts it.
     pub fn held_until(&self, tag: &Tag, seen: &SeenDigest) -> Option<Timestamp> {
         self.end_of_hold(self.deciding(Effect::Cooldown, Some(tag), self.now)?, seen)
     }
@@ -200,21 +217,24 @@ impl ImageRules {
             .then_some(until)
     }
 
-    /// No cooldown holds a pinned or a released digest, or its platforms.
+    /// Whether a `pin` or `release` rule names the digest. Rules that delay new digests (cooldowns) then apply neither
+    /// to that manifest nor, for an index, to the manifests of its platforms.
     fn is_exempt(&self, digest: Digest) -> bool {
         self.in_force(Effect::Pin).chain(self.in_force(Effect::Release)).any(|one| one.rule.digest == Some(digest))
     }
 
-    /// Whether a cooldown may hold a manifest that the cache has had since then. If so, [`ImageRules::choose_digest`] decides.
+    /// A quick check whether a manifest that was cached at `cached_at` is newer than the minimum age of any `cooldown`
+    /// rule. If so, [`ImageRules::choose_digest`] decides whether it is served.
     pub fn may_hold(&self, cached_at: Timestamp) -> bool {
         self.in_force(Effect::Cooldown).any(|one| one.rule.delay > Some(self.now.since(cached_at)))
     }
 
-    /// Decides on a manifest that is requested by its digest. It is served if any of its tags may be answered with it, or with an index
-    /// that names it. Returns the notice if it is served although it is young.
+    /// Applies the rules that delay new digests (cooldowns) to a manifest that is requested by its digest. The manifest
+    /// is allowed if a pull of one of its tags could get this manifest, or an index that lists it. Returns a warning
+    /// for the client if the manifest is allowed although it is still too new.
     ///
     /// # Errors
-    /// If a cooldown holds it.
+    /// If a cooldown holds the manifest back.
     pub fn choose_digest(&self, manifest: SeenDigest, known: &DigestTags) -> Result<Option<&Notice>, Held<'_>> {
         if self.is_exempt(manifest.digest) {
             return Ok(None);
@@ -240,13 +260,14 @@ impl ImageRules {
         held.filter(|_| notice.is_none()).map_or(Ok(notice), Err)
     }
 
-    /// Whether [`ImageRules::kept_digests`] can return any.
+    /// Whether the rules may protect any digest of the repository from eviction (see [`ImageRules::kept_digests`]).
+    /// Only `pin` and `cooldown` rules do.
     pub fn may_keep_digests(&self) -> bool {
         self.matching().any(|one| matches!(one.rule.effect, Effect::Pin | Effect::Cooldown))
     }
 
-    /// The digests that must stay cached: the pinned ones, and for each tag with a held digest, that one and those that are served
-    /// meanwhile. Rules that begin later count too.
+    /// The digests that must not be evicted from the cache: pinned digests, new digests that a `cooldown` rule still
+    /// delays, and the older digests that are served in their place. Rules with a future start date count too.
     pub fn kept_digests(&self, tags: &[(Tag, TagHistory)]) -> Vec<Digest> {
         let lasting =
             |effect| self.matching().filter(move |one| one.rule.effect == effect && !one.rule.has_ended(self.now));
@@ -255,7 +276,8 @@ impl ImageRules {
             let tag = input(Some(tag));
             let cooldowns = lasting(Effect::Cooldown).filter(|one| tag.is_some() && one.rule.matches_tag(tag.as_ref()));
             let longest = cooldowns.filter_map(|one| one.rule.delay).max().unwrap_or(Duration::ZERO);
-            // A tag that has gone back has an old digest before a held one.
+            // Finds the last digest in the tag's history that is still too new to be served. The search starts at the
+            // end, because a roll-back of the tag moves an old digest in front of newer ones.
             let held =
                 history.iter().rposition(|seen| self.now.since(seen.first_seen_at) < longest).map_or(0, |at| at + 1);
             kept.extend(

@@ -1,12 +1,14 @@
 //! Rules: which images may be pulled, and which image a name stands for.
 //!
-//! The rules of an upstream select the upstreams that are asked ([`UpstreamPolicy`]). The rules of a registry decide what a client gets
-//! ([`ImageRules`]).
+//! The rules of an upstream select the upstreams that are asked ([`UpstreamPolicy`]). The rules of a registry decide
+//! what a client gets ([`ImageRules`]).
 //!
 //! # Which rule decides
 //!
-//! The most specific matching rule, so that two people who add rules need not agree on an order. Criteria in this order; the first difference decides:
-//! 1. the image pattern: more literal characters, then fewer `**`, then fewer `*` ([`Specificity`](crate::image::pattern::Specificity));
+//! The most specific matching rule, so that two people who add rules need not agree on an order. Criteria in this
+//! order; the first difference decides:
+//! 1. the image pattern: more literal characters, then fewer `**`, then fewer `*`
+//!    ([`Specificity`](crate::image::pattern::Specificity));
 //! 2. the tag: a single tag, before a tag pattern (compared as under 1), before no tag;
 //! 3. a rule for some teams before a rule for all;
 //! 4. the later `from`, so that a rule can take the place of another one on a date;
@@ -15,9 +17,9 @@
 //!
 //! # Digests
 //!
-//! A digest has no tag. A rule without a tag applies to digests too. A rule for tags that *allows* also allows the digests of its
-//! images: a client that received the manifest of a tag continues by digest, for its platform and its layers. A rule for tags
-//! that *denies* does not apply to digests: an allowed tag may have the same content.
+//! A digest has no tag. A rule without a tag applies to digests too. A rule for tags that *allows* also allows the
+//! digests of its images: a client that received the manifest of a tag continues by digest, for its platform and its
+//! layers. A rule for tags that *denies* does not apply to digests: an allowed tag may have the same content.
 
 mod definition;
 mod image_rules;

@@ -8,16 +8,17 @@ use crate::image::pattern::{Pattern, PatternError, PatternInput, Specificity};
 use crate::limits;
 use crate::records::statistics::team;
 
-/// Most patterns of images that an upstream owns. Each is evaluated on every pull.
+/// The maximum number of image patterns that can be reserved for one upstream. Each is evaluated on every pull.
 const OWNED_IMAGES_MAX: usize = 50;
-/// Longest pattern of teams, as long as the path of a project.
+/// The maximum length of a pattern that selects the teams a rule applies to. It fits the path of a CI project.
 const TEAM_MAX: usize = 255;
 
 /// A pattern of repository names.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ImagePattern {
     written: Pattern,
-    /// What it means at an upstream, if that differs.
+    /// The form of the pattern at a particular upstream, such as `library/nginx` for `nginx` at Docker Hub. `None` if
+    /// that is the written form.
     qualified: Option<Pattern>,
 }
 
@@ -28,24 +29,27 @@ pub struct TagPattern(pub(super) Pattern);
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct TeamPattern(Pattern);
 
-/// The image that a rule answers with: `[HOST/]REPOSITORY[:TAG]`.
+/// The image that a `replace` rule serves instead of the requested one: `[HOST/]REPOSITORY[:TAG]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Replacement {
-    /// The name, or its part before the wildcard.
+    /// The repository name of the replacement image. If that name ends with a wildcard, only the part before the
+    /// wildcard.
     start: String,
-    /// With a wildcard: the length of the part of a requested name that `start` takes the place of.
+    /// For a replacement such as `bitnami/**` with `bitnamilegacy/**`: how many leading bytes of the requested name are
+    /// replaced by `start`. `None` if the replacement has no wildcard.
     replaced_bytes: Option<usize>,
     pub(super) tag: Option<Tag>,
 }
 
-/// The images that an upstream owns: no other upstream of a registry is asked for them, and it is asked for no others.
+/// Patterns of the images that are reserved for one upstream. A registry asks no other upstream for these images, and
+/// asks this upstream for no other images.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct OwnedImages(Vec<ImagePattern>);
 
 /// Why texts are not valid [`OwnedImages`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum OwnedImagesError {
-    /// More than [`OWNED_IMAGES_MAX`].
+    /// There are more patterns than [`OWNED_IMAGES_MAX`].
     #[error("must have at most {} patterns", OWNED_IMAGES_MAX)]
     TooMany,
     /// The pattern with this number, counted from 1, is invalid.
@@ -63,15 +67,15 @@ impl ImagePattern {
         self.matches_input(&PatternInput::new(repository.as_str()))
     }
 
-    /// What the pattern means at an upstream of these registries, if that is not what it says: it has no host of them, and one
-    /// word is below `library/` at Docker Hub.
+    /// Adapts the pattern to an upstream that serves the registries `namespaces`. A leading host of one of those
+    /// registries is removed. At Docker Hub, a one-word name gets `library/` in front. `None` if nothing changes.
     pub fn at(&self, namespaces: &[Namespace]) -> Option<Self> {
         let is_served = |host: &str| {
             Namespace::host(host).is_ok_and(|host| namespaces.iter().any(|own| own.is_same_registry(&host)))
         };
         let written = self.as_str();
         let name = written.split_once('/').filter(|(host, _)| is_served(host)).map_or(written, |(_, name)| name);
-        // A star alone is no name. As `library/*`, it would outweigh rules that name something.
+        // A lone `*` is left as it is. As `library/*`, it would be more specific than rules that name an image.
         let is_one_word = !name.contains('/') && !name.contains("**") && name != "*";
         if is_one_word && namespaces.iter().any(Namespace::is_docker_hub) {
             return format!("library/{name}").parse().ok();
@@ -79,7 +83,8 @@ impl ImagePattern {
         name.parse().ok().filter(|_| name != written)
     }
 
-    /// It continues to match as written, because some mirrors accept both names.
+    /// Adds the form that the pattern has at an upstream of these registries, such as `library/nginx` for `nginx`. The
+    /// written form still matches too, because some mirrors accept both names.
     pub(crate) fn qualify(&mut self, namespaces: &[Namespace]) {
         self.qualified = self.at(namespaces).map(|pattern| pattern.written);
     }
@@ -133,7 +138,7 @@ impl TagPattern {
         self.0.as_str()
     }
 
-    /// Whether it matches a tag.
+    /// Whether the pattern matches `tag`.
     pub fn matches(&self, tag: &Tag) -> bool {
         self.0.matches(tag.as_str())
     }
@@ -154,7 +159,8 @@ impl TeamPattern {
         self.0.as_str()
     }
 
-    /// Whether it matches the team or the project of an account, such as `job:shop/checkout`.
+    /// Whether the pattern matches a client's team or CI project. For the account `job:shop/checkout`, the team is
+    /// `shop` and the project is `shop/checkout`.
     pub(super) fn matches(&self, account: &str) -> bool {
         self.0.matches(team(account)) || account.strip_prefix("job:").is_some_and(|project| self.0.matches(project))
     }
@@ -163,14 +169,15 @@ impl TeamPattern {
 impl FromStr for TeamPattern {
     type Err = PatternError;
 
-    /// Commas separate teams in the text of a rule.
+    /// Refuses commas, because they separate the teams in the text form of a rule.
     fn from_str(text: &str) -> Result<Self, PatternError> {
         Pattern::parse(text.trim(), TEAM_MAX, |char| char != ',' && !crate::text::is_deceptive(char)).map(Self)
     }
 }
 
 impl Replacement {
-    /// Parses the replacement of the images that match `image`. The error continues the name of the field.
+    /// Parses the target of a `replace` rule whose image pattern is `image`. The error text is meant to follow the name
+    /// of the field.
     pub(super) fn parse(text: &str, image: &ImagePattern) -> Result<Self, &'static str> {
         const INVALID: &str =
             "must be an image without a digest, such as python:3.13, dhi.io/python or bitnamilegacy/**";
@@ -188,7 +195,8 @@ impl Replacement {
         Ok(Self { start: start.to_owned(), replaced_bytes: has_wildcard.then_some(replaced.len()), tag })
     }
 
-    /// The name for a repository that matches the image of the rule. `None` if the result is no valid name.
+    /// The name that replaces `repository`, which must match the rule's image pattern. `None` if the result is not a
+    /// valid repository name.
     pub(super) fn name_for(&self, repository: &str) -> Option<RepositoryName> {
         let rest = self.replaced_bytes.map_or(Some(""), |bytes| repository.get(bytes..))?;
         format!("{}{rest}", self.start).parse().ok()

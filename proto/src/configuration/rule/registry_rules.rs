@@ -1,7 +1,9 @@
-//! The rules of a registry, with all that can be prepared before a pull.
+//! The rules of a virtual registry, sorted and with their warning texts built in advance, so that a pull does little
+//! work.
 //!
-//! A pattern matches the repository as the client names it, whichever host it names. Unlike at an upstream, `python` is not
-//! `library/python`: these are the two images that a rule has to tell apart.
+//! A pattern matches the repository exactly as the client names it, at any host. So `python` does not match
+//! `library/python`, unlike in the rules of an upstream. A rule of a registry must be able to tell these two images
+//! apart.
 
 use std::cmp::Reverse;
 use std::fmt::{self, Write as _};
@@ -23,16 +25,17 @@ pub struct RegistryRules(Option<Arc<[RegistryRule]>>);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegistryRule {
     pub rule: Rule,
-    /// From 1.
+    /// The rule's position in the list as the user wrote it, from 1.
     pub number: usize,
     replacement: Option<Replacement>,
-    /// For a pull that the rule has changed or warns of. For a cooldown: one that gets a young image nevertheless.
+    /// The warning that a client gets when this rule affects its pull. A `cooldown` rule, which delays new digests,
+    /// sends it only when it has to serve a digest that is still too new.
     pub notice: Notice,
-    /// For a pull that the rule will apply to from its date.
+    /// The warning that clients get before the rule's start date, to announce the rule.
     pub(super) announcement: Notice,
 }
 
-/// What a client is told about a pull that succeeds.
+/// A `Warning` header that tells a client how a rule affects its successful pull.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Notice(Arc<str>);
 
@@ -45,7 +48,7 @@ impl Notice {
         if let Some(instead) = rule.instead.as_ref().filter(|_| rule.effect != Effect::Replace) {
             let _ = write!(text, "; use {instead} instead");
         }
-        // The specification allows 4,096 bytes, and a character may have four.
+        // The distribution specification allows 4,096 bytes of warnings, and a character takes up to four bytes.
         let text: String = text.chars().take(1000).collect();
         Self(format!("{WARNING_START}{}\"", text.replace(['"', '\\'], "'")).into())
     }
@@ -81,18 +84,19 @@ impl RegistryRule {
         Ok(Self { rule, number, replacement, notice, announcement })
     }
 
-    /// The name, possibly with a host, that replaces a repository. `None` if the rule does not replace it.
+    /// The name of the image that this rule serves instead of `repository`. The name may begin with a registry host.
+    /// `None` if the rule does not replace the repository.
     pub fn replacement(&self, repository: &RepositoryName) -> Option<RepositoryName> {
         self.replacement.as_ref().filter(|_| self.rule.image.matches(repository))?.name_for(repository.as_str())
     }
 
-    /// The tag of the replacement, unless it is the requested one.
+    /// The tag that a `replace` rule serves. `None` if the rule keeps the requested tag, or has another effect.
     pub fn replacement_tag(&self) -> Option<&Tag> {
         self.replacement.as_ref()?.tag.as_ref()
     }
 }
 
-/// `rule 2 of the registry (deny library/python)`
+/// Formats as `rule 2 of the registry (deny library/python)`.
 impl fmt::Display for RegistryRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "rule {} of the registry ({})", self.number, self.rule)

@@ -1,4 +1,4 @@
-//! A rule as one line of text, with all that decides and without the notes.
+//! Parses and prints a rule as one line of text. The line omits the rule's reason and its recommended image.
 //!
 //! ```text
 //! allow IMAGE[:TAG]      replace IMAGE[:TAG] with IMAGE[:TAG]      cooldown IMAGE[:TAG] DELAY [strict]
@@ -6,7 +6,7 @@
 //! warn IMAGE[:TAG]
 //! ```
 //!
-//! Each may be followed by `from TIME`, `until TIME` and `for TEAM, …`, in any order.
+//! Each form may be followed by `from TIME`, `until TIME` and `for TEAM, …`, in any order.
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,7 +17,7 @@ use super::patterns::TeamPattern;
 use crate::day::Day;
 use crate::time::Timestamp;
 
-/// The text is not a [`Rule`]. The message continues the text.
+/// The text is not a [`Rule`]. The error message is meant to follow the invalid text in a sentence.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RuleTextError {
     #[error(
@@ -40,7 +40,7 @@ fn form(effect: Effect) -> &'static str {
     }
 }
 
-/// `2027-01-15` for midnight, otherwise `2027-01-15T08:00:00Z`. It is rounded up to a second.
+/// Formats a time as `2027-01-15` if it is midnight, and otherwise as `2027-01-15T08:00:00Z`, rounded up to a second.
 pub fn time_text(at: Timestamp) -> String {
     // The last time that RFC 3339 can express.
     const LAST_SECOND: u64 = 253_402_300_799;
@@ -51,7 +51,7 @@ pub fn time_text(at: Timestamp) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + seconds).to_string()
 }
 
-/// In the largest unit that divides it: `3d`, `36h`.
+/// Formats a duration in the largest unit that divides it exactly: `3d`, `36h`.
 pub fn duration_text(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let mut units = [(24 * 3600, 'd'), (3600, 'h'), (60, 'm')].into_iter();
@@ -62,7 +62,9 @@ pub fn duration_text(duration: Duration) -> String {
 impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.effect.name(), self.image.as_str())?;
-        self.tag.iter().try_for_each(|tag| write!(f, ":{}", tag.as_str()))?;
+        if let Some(tag) = &self.tag {
+            write!(f, ":{}", tag.as_str())?;
+        }
         match (self.effect, &self.instead, self.digest, self.delay) {
             (Effect::Replace, Some(target), ..) => write!(f, " with {target}")?,
             (Effect::Pin, _, Some(digest), _) => write!(f, " to {digest}")?,
@@ -70,8 +72,12 @@ impl fmt::Display for Rule {
             (.., Some(delay)) => write!(f, " {}{}", duration_text(delay), if self.strict { " strict" } else { "" })?,
             _ => {}
         }
-        self.from.iter().try_for_each(|from| write!(f, " from {}", time_text(*from)))?;
-        self.until.iter().try_for_each(|until| write!(f, " until {}", time_text(*until)))?;
+        if let Some(from) = &self.from {
+            write!(f, " from {}", time_text(*from))?;
+        }
+        if let Some(until) = &self.until {
+            write!(f, " until {}", time_text(*until))?;
+        }
         let teams: Vec<_> = self.teams.iter().map(TeamPattern::as_str).collect();
         if teams.is_empty() { Ok(()) } else { write!(f, " for {}", teams.join(", ")) }
     }
@@ -110,7 +116,8 @@ impl FromStr for Rule {
                 ["from", time, after @ ..] if fields.from.is_empty() => (fields.from, rest) = (time, after),
                 ["until", time, after @ ..] if fields.until.is_empty() => (fields.until, rest) = (time, after),
                 ["for", after @ ..] if teams.is_empty() && !after.is_empty() => {
-                    // The name of a token may have spaces, and these words.
+                    // A team may be the name of a token, which can contain spaces and the words `from` and `until`. So
+                    // these words end the list of teams only if a digit follows.
                     let is_time = |pair: &[&str]| {
                         matches!(pair[0], "from" | "until") && pair[1].starts_with(|char: char| char.is_ascii_digit())
                     };

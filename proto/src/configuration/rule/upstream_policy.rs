@@ -1,9 +1,11 @@
 //! The rules of an upstream: which images may be pulled through it.
 //!
-//! If no rule matches, the image is allowed, unless there is an `allow` rule: then it is denied.
+//! An image that matches no rule is allowed if the upstream has only `deny` rules, and denied if it has any `allow`
+//! rule.
 //!
-//! A pattern names images as `docker pull` does: at Docker Hub, `nginx` and `docker.io/library/nginx` are `library/nginx`, and as
-//! specific. See [`ImagePattern::at`]. Patterns are stored as written, because whether an upstream stands for Docker Hub can change later.
+//! A pattern names images as `docker pull` does. At Docker Hub, `nginx` and `docker.io/library/nginx` both mean
+//! `library/nginx`, and count as equally specific. See [`ImagePattern::at`]. Patterns are stored as written, because an
+//! upstream can later become, or cease to be, a mirror of Docker Hub.
 
 use super::definition::{Effect, Rule, RulesError};
 use super::patterns::{ImagePattern, OwnedImages};
@@ -16,8 +18,10 @@ use crate::limits;
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Rules(Vec<Rule>);
 
-/// The rules and owned names of an upstream, with what their patterns mean there. Only this type evaluates them, so that no caller
-/// matches patterns as they are stored. See [`UpstreamSettings::policy`](crate::configuration::upstream::UpstreamSettings::policy).
+/// The rules of an upstream and the patterns of the images reserved for it, adapted to the registries that it serves
+/// (`nginx` means `library/nginx` at Docker Hub). Only this type evaluates them, so that no caller can match the
+/// unadapted patterns by mistake. See
+/// [`UpstreamSettings::policy`](crate::configuration::upstream::UpstreamSettings::policy).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpstreamPolicy {
     rules: Vec<Rule>,
@@ -34,8 +38,9 @@ pub struct RuleVerdict {
 
 impl Rules {
     /// # Errors
-    /// If there are more than [`limits::RULES_MAX`], or one is more than a plain `allow` or `deny`. Routes to tags are shared by all
-    /// clients, and last until the configuration changes.
+    /// If there are more than [`limits::RULES_MAX`] rules, or a rule is not a plain `allow` or `deny`. Teams and dates
+    /// are refused, because the upstream that is chosen for a tag is stored for all clients until the configuration
+    /// changes.
     pub fn new(rules: Vec<Rule>) -> Result<Self, RulesError> {
         if rules.len() > limits::RULES_MAX {
             return Err(RulesError::TooMany(limits::RULES_MAX));
@@ -63,25 +68,32 @@ impl UpstreamPolicy {
     pub(crate) fn new(rules: &Rules, owns: &OwnedImages, namespaces: &[Namespace]) -> Self {
         let mut policy = Self { rules: rules.0.clone(), owns: owns.patterns().to_vec() };
         let of_rules = policy.rules.iter_mut().map(|rule| &mut rule.image);
-        of_rules.chain(&mut policy.owns).for_each(|pattern| pattern.qualify(namespaces));
+        for pattern in of_rules.chain(&mut policy.owns) {
+            pattern.qualify(namespaces);
+        }
         policy
     }
 
-    /// Gives the owned names the meaning that they have at an upstream of these registries.
+    /// Adapts the patterns of the images reserved for this upstream to the registry hosts `namespaces`, instead of the
+    /// hosts given to `new`. At Docker Hub, for example, `nginx` also matches `library/nginx`.
     pub(crate) fn with_owned_names_at(mut self, namespaces: &[Namespace]) -> Self {
-        self.owns.iter_mut().for_each(|pattern| pattern.qualify(namespaces));
+        for pattern in self.owns.iter_mut() {
+            pattern.qualify(namespaces);
+        }
         self
     }
 
-    /// Whether both have the same patterns of owned names, with the same meaning.
+    /// Whether both policies reserve the same image patterns for their upstream. Both the written form (`nginx`) and
+    /// the expanded form (`library/nginx`) are compared.
     pub fn owns_the_same(&self, other: &Self) -> bool {
         self.owns == other.owns
     }
 
-    /// What the rules say about `repository`, as named by clients. No tag stands for digests and for the repository as a whole.
+    /// Whether the rules allow `repository`, as clients name it. `tag` is `None` for a request by digest, or for the
+    /// repository as a whole.
     pub fn decide(&self, repository: &RepositoryName, tag: Option<&Tag>) -> RuleVerdict {
         let repository = PatternInput::new(repository.as_str());
-        // Rules apply to signatures as to the digest of their image.
+        // A signature tag (such as `sha256-<hex>.sig`) is treated like a request for the signed image's digest.
         let tag = tag.filter(|tag| tag.subject().is_none()).map(|tag| PatternInput::new(tag.as_str()));
         let matches = |rule: &Rule| rule.matches_tag(tag.as_ref()) && rule.image.matches_input(&repository);
         let matching = self.rules.iter().enumerate().filter(|(_, rule)| matches(rule));
@@ -92,17 +104,18 @@ impl UpstreamPolicy {
         }
     }
 
-    /// Whether the upstream owns an image.
+    /// Whether the image is reserved for this upstream, so that no other upstream is asked for it.
     pub fn owns(&self, repository: &RepositoryName) -> bool {
         self.owns.iter().any(|pattern| pattern.matches(repository))
     }
 
-    /// Whether the upstream owns other images only, and so is not asked for this one.
+    /// Whether the upstream may only be asked for the images in its `owns` list, and this image is not in that list.
     pub fn excludes(&self, repository: &RepositoryName) -> bool {
         !self.owns.is_empty() && !self.owns(repository)
     }
 
-    /// Whether the rules and the owned names let the upstream be asked for an image.
+    /// Whether the upstream may be asked for an image: its rules allow the image, and it is not restricted to other
+    /// images.
     pub fn allows(&self, repository: &RepositoryName, tag: Option<&Tag>) -> bool {
         !self.excludes(repository) && self.decide(repository, tag).allowed
     }

@@ -1,11 +1,11 @@
 //! Upstream registries: addresses, credentials and settings.
 
-mod auth;
-mod credentials;
-mod settings;
+mod account_identity;
+mod password_source;
+mod settings_and_tag_lifetimes;
 mod url;
 
-pub use self::auth::{Auth, AuthMethod, NOT_RENEWED, ecr_region};
-pub use self::credentials::{CredentialId, Credentials, Rotation, SourceId};
-pub use self::settings::{ApprovedSettings, OnError, OnNotFound, Upstream, UpstreamSettings};
+pub use self::account_identity::{CredentialId, Credentials, Rotation, SourceId};
+pub use self::password_source::{Auth, AuthMethod, NOT_RENEWED, ecr_region};
+pub use self::settings_and_tag_lifetimes::{ApprovedSettings, OnError, OnNotFound, Upstream, UpstreamSettings};
 pub use self::url::{Base, Origin, UpstreamUrl, UpstreamUrlError};

@@ -11,9 +11,9 @@ use crate::limits;
 
 /// The address of an upstream.
 ///
-/// `https://host[:port][/base]`: the API is then at `/base/v2/`. A path prefix is kept, a trailing `/` and `/v2` are dropped. If
-/// `/v2/` stands inside the path, the rest of the path prefixes every repository name, as the proxy projects of Harbor and
-/// Artifactory require: `https://host/v2/project`.
+/// `https://host[:port][/base]`: the API is then at `/base/v2/`. A path prefix is kept, a trailing `/` and `/v2` are
+/// dropped. If `/v2/` stands inside the path, the rest of the path prefixes every repository name, as the proxy
+/// projects of Harbor and Artifactory require: `https://host/v2/project`.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct UpstreamUrl {
     text: String,
@@ -24,7 +24,7 @@ pub struct UpstreamUrl {
 /// Why a text is not a valid upstream address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UpstreamUrlError {
-    /// Longer than [`limits::UPSTREAM_URL_MAX`].
+    /// The URL is longer than [`limits::UPSTREAM_URL_MAX`].
     #[error("must have at most {} characters", limits::UPSTREAM_URL_MAX)]
     Long,
     /// Not an absolute URL.
@@ -57,7 +57,7 @@ impl UpstreamUrl {
         Base(format!("{}{}", self.origin().as_str(), self.url.path().trim_end_matches('/')))
     }
 
-    /// The part of the registry that this address covers: [`Self::base`], with the repository prefix if there is one.
+    /// [`Self::base`], followed by `/v2/` and the repository prefix if the address has one.
     pub(super) fn covered(&self) -> Base {
         let base = self.base();
         match &self.repository_prefix {
@@ -66,7 +66,7 @@ impl UpstreamUrl {
         }
     }
 
-    /// Whether a URL is at the origin of this one.
+    /// Whether `url` has the same scheme, host and port as this address.
     pub fn is_origin_of(&self, url: &Url) -> bool {
         Origin::of(url) == self.origin()
     }
@@ -76,7 +76,8 @@ impl UpstreamUrl {
         self.url == other.url && self.repository_prefix == other.repository_prefix
     }
 
-    /// The URL of an API path, such as `library/alpine/manifests/3.20`, or the empty path for the base.
+    /// The URL of a path below the registry's `/v2/`, such as `library/alpine/manifests/3.20`. An empty path gives
+    /// `/v2/` itself.
     pub fn api(&self, path: &str) -> Url {
         let mut url = self.url.clone();
         let base = url.path().trim_end_matches('/').to_owned();
@@ -92,14 +93,14 @@ impl UpstreamUrl {
         }
     }
 
-    /// The host, with the port unless it is the scheme's default: the registry part of image references. `None` for an address
-    /// with a path, because names below it are not names of the host.
+    /// The upstream's host as it appears in image references, with the port unless that is the scheme's default. `None`
+    /// if the address has a path, because its repository names then differ from those in references to that host.
     pub fn registry_host(&self) -> Option<String> {
         let host = self.url.host_str().filter(|_| self.repository_prefix.is_none() && self.url.path() == "/")?;
         Some(self.url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}")))
     }
 
-    /// The same as a namespace.
+    /// The registry host as it appears in image references, in its validated form. `None` if the address has a path.
     pub fn namespace(&self) -> Option<Namespace> {
         self.registry_host()?.parse().ok()
     }
@@ -125,8 +126,8 @@ impl FromStr for UpstreamUrl {
         if !matches!(url.scheme(), "http" | "https") {
             return Err(UpstreamUrlError::Scheme(url.scheme().to_owned()));
         }
-        // The URL standard corrects these characters silently: the stored and displayed text would differ from the address that
-        // is used.
+        // The URL parser silently removes or replaces these characters. They are refused, because the stored and
+        // displayed text would otherwise differ from the address that is used.
         let would_be_normalised = text.contains(|c: char| c.is_whitespace() || c.is_control() || c == '\\');
         if would_be_normalised || text.split_once("://").is_none_or(|(_, rest)| rest.starts_with('/')) {
             return Err(UpstreamUrlError::Syntax);
@@ -135,7 +136,8 @@ impl FromStr for UpstreamUrl {
         if has_credentials || url.query().is_some() || url.fragment().is_some() {
             return Err(UpstreamUrlError::Extra);
         }
-        // Users write docker.io, as in image names. That host is a web site and redirects.
+        // Users write `docker.io`, as in image names. That host is a web site and not the registry API, so it is
+        // replaced.
         if matches!(url.host_str(), Some("docker.io" | "index.docker.io" | "hub.docker.com")) {
             url.set_host(Some(DOCKER_HUB_REGISTRY)).map_err(|_| UpstreamUrlError::Syntax)?;
         }
@@ -151,8 +153,8 @@ impl FromStr for UpstreamUrl {
     }
 }
 
-/// Removes every `/` and `/v2` at the end of the path. All of them, because the result is stored and parsed again, and must not
-/// change then.
+/// Removes trailing `/` and `/v2` from the path, repeatedly. The result is stored and parsed again later, and a second
+/// pass must not change it.
 fn without_api_path(text: &str) -> &str {
     let Some(host) = text.find("://").map(|at| at + 3) else { return text };
     let path = text[host..].find('/').map_or(text.len(), |at| host + at);
@@ -191,8 +193,8 @@ impl Origin {
     }
 }
 
-/// A registry: scheme, host and port, and the path before `/v2`, if any. One host may serve several tenants by path, so an answer
-/// from one path does not apply to another.
+/// A registry: scheme, host and port, and the path before `/v2`, if any. One host may serve several tenants by path, so
+/// an answer from one path does not apply to another.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Base(String);
 
@@ -202,7 +204,7 @@ impl Base {
         &self.0
     }
 
-    /// A base as stored by [`Base::as_str`].
+    /// Restores a value from the text that [`Base::as_str`] returned.
     pub fn from_stored(text: String) -> Self {
         Self(text)
     }

@@ -1,10 +1,11 @@
-//! The story of a request that failed, was slow or met a fault: its steps and its cause.
+//! Stories: for each request that failed, was slow or met a fault, the recorded steps and the cause. `roadstead why`
+//! shows them.
 
-mod client_log;
+mod client_error_phrases;
+mod last_failure_in_ci_log;
 mod names_in_line;
 pub mod search;
 pub mod search_terms;
-mod symptom;
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -14,18 +15,19 @@ use crate::image::name::{Reference, RepositoryName};
 pub use crate::pb::meta::v1::StorySpace;
 use crate::time::Timestamp;
 
-/// How long a story is kept, unless newer ones need its space.
-pub const STORY_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
-/// The space of the stories of clients with a token: about 12,000 of them. The stories of other clients have as much again. A
-/// search reads them all, and decodes few.
+/// How long the record of a failed or slow request is kept, unless newer records need its space.
+pub const STORY_KEPT: Duration = Duration::from_hours(7 * 24);
+/// The space for the records of failed and slow requests of authenticated clients: about 12,000 records. Those of other
+/// clients get the same amount again. A search reads all records, but decodes only a few.
 pub const STORIES_BYTES_MAX: u64 = 8 * 1024 * 1024;
-/// Longest text of a step, in bytes. Upstreams choose parts of it.
+/// Longest description of one event in a request's record, in bytes. It must be bounded, because it can quote an
+/// upstream's response.
 const STEP_TEXT_MAX: usize = 400;
 
 /// The account of clients without a token.
 pub const ANONYMOUS: &str = "anonymous";
 
-/// Why a pull failed, was slow, or took another way.
+/// Why a pull failed, was slow, or needed a fallback.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Cause {
     UpstreamUnavailable,
@@ -43,7 +45,8 @@ pub enum Cause {
     GatewayStopped,
     Gateway,
     Slow,
-    /// Only the text that a client printed shows this cause, and the next ones.
+    /// The gateway cannot observe this cause or the other `Client…` causes. They are only recognised in the error text
+    /// that a client printed.
     ClientDiskFull,
     ClientConnection,
     ClientPlainHttp,
@@ -82,22 +85,22 @@ impl Cause {
         Self::NAMES[self as usize].1
     }
 
-    /// A cause that a later version has added counts as [`Cause::Gateway`].
+    /// Parses the name of a cause. An unknown name, as from a newer version, becomes [`Cause::Gateway`].
     pub fn from_name(name: &str) -> Self {
         Self::NAMES.iter().find(|(_, known)| *known == name).map_or(Self::Gateway, |(cause, _)| *cause)
     }
 }
 
-/// One thing that happens in a pull, or that would happen.
+/// One event in the handling of a pull. An explanation of a pull uses the same type for predicted events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
-    /// From the arrival of the request.
+    /// The time since the request arrived.
     pub after: Duration,
-    /// A sentence without internal addresses, and without the names of clients.
+    /// A sentence that describes the event. It must not contain internal addresses or the names of clients.
     pub text: String,
     /// What only admins may read, such as the address that refused a connection.
     pub detail: Option<String>,
-    /// Set if the step is a failure.
+    /// The cause of the failure, if this event is one.
     pub cause: Option<Cause>,
 }
 
@@ -124,14 +127,14 @@ impl Step {
     }
 }
 
-/// What happened to one request of a client.
+/// The diagnostic record of one client request that failed, was slow or met a fault: what happened, and why.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Story {
     /// When the request ended.
     pub at: Timestamp,
     pub request_id: String,
     pub gateway: String,
-    /// The group that may read it. `None` if neither the registry nor the client is known.
+    /// The group (tenant) whose members may read this record. `None` if neither the registry nor the client is known.
     pub group: Option<GroupId>,
     pub registry: Option<RegistryId>,
     /// `None` for a sign-in that names no image.
@@ -140,9 +143,10 @@ pub struct Story {
     pub reference: Option<Reference>,
     /// `manifest`, `blob`, `tags`, `referrers` or `token`.
     pub operation: String,
-    /// The token or job, such as `token:ci`. Empty if its credentials were not valid.
+    /// The token or job that sent the request, such as `token:ci`. Empty if the client's credentials were not valid.
     pub principal: String,
-    /// The same, but for a job only its project.
+    /// The account that the request counts for: the token (`token:ci`), or the project of a CI job
+    /// (`job:shop/checkout`).
     pub account: String,
     pub client: IpAddr,
     /// The status of the response; 0 if none was sent.
@@ -150,10 +154,10 @@ pub struct Story {
     /// Whether the client did not get what it requested.
     pub has_failed: bool,
     pub cause: Cause,
-    /// The text of the step that explains the outcome.
+    /// The sentence that explains the outcome of the request. It is the text of one of `steps`.
     pub summary: String,
     pub steps: Vec<Step>,
-    /// Set if its trace was exported.
+    /// The id of the request's OpenTelemetry trace, if that was exported.
     pub trace_id: Option<u128>,
 }
 
@@ -163,7 +167,8 @@ impl Story {
         !["", ANONYMOUS].contains(&self.account.as_str())
     }
 
-    /// Whether the client has no right to the registry. Any client can cause such a story, for any image.
+    /// Whether the client had no permission to use the registry. Anyone can send such a request for any image, so
+    /// searches rank the records of these requests last.
     fn is_unauthorized(&self) -> bool {
         self.account.is_empty() || (!self.has_token() && self.cause == Cause::SignIn)
     }

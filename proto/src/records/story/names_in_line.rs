@@ -1,19 +1,20 @@
 //! Finds the images, digests and request ids in a line that a client printed.
 //!
-//! A missed image leads to the story of another pull, and a false one only to no story. So the lines about pulls are also searched
-//! for words that merely look like images. Other lines are not, because `a/b:c` may be a user with a password.
+//! Missing an image is worse than mistaking another word for one. Without the image, the search returns an unrelated
+//! pull, whereas a wrong word just matches nothing. So in lines about pulls, every word that looks like an image is
+//! taken. Other lines are treated more strictly, because `a/b:c` may be a user name with a password.
 
-use super::symptom::{has_any, symptoms_in};
+use super::client_error_phrases::{has_any, symptoms_in};
 use crate::configuration::prefix::BY_NUMBER;
 use crate::image::digest::Digest;
-use crate::image::reference::{ImageReference, takes_value};
+use crate::image::reference::{ImageReference, takes_value, with_reference};
 
 /// Longest request id that a gateway accepts from a client.
 pub const REQUEST_ID_MAX: usize = 64;
 
-/// In lower case: the words that an image follows.
+/// Words that are usually followed by an image name, in lower case.
 const BEFORE_IMAGE: [&str; 7] = ["image", "pull", "pulled", "pulling", "pullimage", "reference", "repository"];
-/// Words of messages that stand where a name of one word could stand.
+/// Ordinary words of error messages that could be mistaken for a one-word image name.
 const PROSE: [&str; 21] = [
     "blob",
     "complete",
@@ -37,7 +38,7 @@ const PROSE: [&str; 21] = [
     "was",
     "x509",
 ];
-/// Paths, platforms, media types and errors of Go look like repositories.
+/// The beginnings of words that look like repositories but are not: file paths, media types, platforms and Go errors.
 const NO_REPOSITORIES: [&str; 6] = [".", "application/", "i/o", "linux/", "net/http", "windows/"];
 
 #[derive(Clone, Copy, Default)]
@@ -53,7 +54,8 @@ pub fn is_request_id(text: &[u8]) -> bool {
         && text.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(byte))
 }
 
-/// The words between `opening` and `)`.
+/// The text between each occurrence of `opening` and the next `)`. For `opening` = `"(request "`, the text
+/// `(request 42)` yields `42`.
 pub(super) fn marked<'a>(text: &'a str, opening: &'a str) -> impl Iterator<Item = &'a str> {
     text.split(opening).skip(1).filter_map(|rest| Some(rest.split_once(')')?.0))
 }
@@ -62,7 +64,8 @@ pub(super) fn request_ids_in(text: &str) -> impl Iterator<Item = &str> {
     marked(text, "(request ").filter(|id| is_request_id(id.as_bytes()))
 }
 
-/// The digests in a line that shows a failure. Other lines list all layers of an image.
+/// The digests in a line, but only if the line shows a failure. Progress lines list all layers of an image, which says
+/// nothing about the failure.
 pub(super) fn failed_digests(line: &str) -> impl Iterator<Item = &str> {
     let words = line.split(|char: char| !char.is_ascii_alphanumeric() && char != ':');
     let digests = words.map(|word| word.trim_end_matches(':')).filter(|word| word.parse::<Digest>().is_ok());
@@ -70,7 +73,7 @@ pub(super) fn failed_digests(line: &str) -> impl Iterator<Item = &str> {
     digests.filter(move |_| has_failed)
 }
 
-/// The images that a line names for certain, or else those that it may name.
+/// The images that a line certainly names. If there are none, the words of the line that may be images.
 pub(super) fn images_in(line: &str) -> Vec<ImageReference> {
     let certain = certain_images_in(line);
     if !certain.is_empty() || (!has_any(&line.to_lowercase(), &["pull", "image"]) && symptoms_in(line).is_empty()) {
@@ -83,7 +86,7 @@ pub(super) fn certain_images_in(line: &str) -> Vec<ImageReference> {
     if let Some((before, after)) = line.split_once(": Pulling from ") {
         let name = after.split(is_separator).next().unwrap_or_default();
         let reference = before.rsplit([' ', '@']).next().unwrap_or_default();
-        return parse(&joined(name, reference)).or_else(|| parse(name)).into_iter().collect();
+        return parse(&with_reference(name, reference)).or_else(|| parse(name)).into_iter().collect();
     }
     words_of(line).windows(3).filter_map(certain_image).collect()
 }
@@ -92,7 +95,8 @@ fn is_separator(char: char) -> bool {
     char.is_whitespace() || char.is_control() || "\"'`(),;[]<>\\".contains(char)
 }
 
-/// The words of a line between two empty ones at each end. Options are left out with their values, which may be passwords.
+/// Splits a line into words. Two empty words are added at each end, so that every word has neighbours. Command-line
+/// options are left out with their values, which may be passwords.
 fn words_of(line: &str) -> Vec<Word<'_>> {
     let mut words = vec![Word::default(); 2];
     let mut is_value = false;
@@ -104,7 +108,9 @@ fn words_of(line: &str) -> Vec<Word<'_>> {
             _ if text.is_empty() || std::mem::take(&mut is_value) => {}
             ("image" | "imageName" | "ref" | "--image" | "--cache-from", value) => {
                 words.push(Word { text: "image", is_quoted: false, ..word });
-                words.extend((!value.is_empty()).then_some(Word { text: value, ..word }));
+                if !value.is_empty() {
+                    words.push(Word { text: value, ..word });
+                }
             }
             _ if text.starts_with('-') && text.contains(char::is_alphabetic) => is_value = takes_value(text),
             _ => words.push(word),
@@ -119,15 +125,11 @@ fn parse(name: &str) -> Option<ImageReference> {
     name.parse().ok().filter(|_| !is_other)
 }
 
-fn joined(name: &str, reference: &str) -> String {
-    format!("{name}{}{reference}", if reference.contains(':') { '@' } else { ':' })
-}
-
 fn is_before_image(word: &str) -> bool {
     BEFORE_IMAGE.iter().any(|one| one.eq_ignore_ascii_case(word))
 }
 
-/// The last of three words, if its form or the words before it show that it is an image.
+/// Parses the last of three consecutive words, if its form or the two words before it show that it is an image.
 fn certain_image(words: &[Word<'_>]) -> Option<ImageReference> {
     let [first, second, Word { text, is_quoted, .. }] = *words else { return None };
     match (first.text, second.text) {
@@ -141,7 +143,7 @@ fn certain_image(words: &[Word<'_>]) -> Option<ImageReference> {
         // A step of a build, such as `Step 1/4 : FROM alpine`.
         (step, "FROM") if step.contains('/') || step.is_empty() => parse(text),
         ("docker" | "podman" | "nerdctl", "run" | "create") => parse(text),
-        // `invalid from flag value` is `COPY --from=IMAGE` in Docker's legacy builder.
+        // Docker's legacy builder prints `invalid from flag value IMAGE` when `COPY --from=IMAGE` fails.
         ("flag", "value") | ("denied", "for") => parse(text),
         (_, before) if is_before_image(before) && (is_quoted || text.contains([':', '/'])) => parse(text),
         (_, "manifest") | ("image" | "manifest" | "metadata", "for") | ("to", "solve") if text.contains([':', '/']) => {
@@ -154,7 +156,7 @@ fn certain_image(words: &[Word<'_>]) -> Option<ImageReference> {
     }
 }
 
-/// The middle one of five words, if it may be an image.
+/// Parses the middle one of five consecutive words, if it may be an image.
 fn possible_image(words: &[Word<'_>]) -> Option<ImageReference> {
     let [first, second, word, next, last] = *words else { return None };
     let image = parse(word.text)?;
@@ -162,19 +164,19 @@ fn possible_image(words: &[Word<'_>]) -> Option<ImageReference> {
         _ if image.namespace.is_some() => true,
         _ if !word.text.starts_with(char::is_alphabetic) => false,
         _ if word.text.contains('/') => image.reference.is_some() || word.has_punctuation,
-        // As in `mssql:2019: not found`.
+        // A name with a numeric tag is an image if an error follows, as in `mssql:2019: not found`.
         Some(_)
             if word.has_punctuation && matches!((next.text, last.text), ("not", "found") | ("manifest", "unknown")) =>
         {
             true
         }
-        // Neither a file with a line number nor a host with a port.
+        // `name:tag` may be an image, unless it looks like a file with a line number, or a host with a port.
         Some((name, tag)) => !name.contains('.') && !tag.parse::<u16>().is_ok_and(|port| port == 80 || port >= 443),
         None => {
             let is_announced = is_before_image(second.text) || (first.text, second.text) == ("manifest", "for");
             let ends_phrase = word.has_punctuation || matches!((next.text, last.text), ("from", _) | ("not", "found"));
             let is_object = is_announced && (next.text.is_empty() || (ends_phrase && !second.has_punctuation));
-            // As in `Error: nginx: not found`, and in `nginx Pulling` of Compose.
+            // The image can also begin a message, as in `Error: nginx: not found`, or in Compose's `nginx Pulling`.
             let is_subject = (word.has_punctuation && matches!(second.text, "Error" | "daemon" | "solve" | "in"))
                 || (next.text, last.text) == ("Pulling", "");
             (is_object || is_subject) && !is_before_image(word.text) && !PROSE.contains(&word.text)
@@ -191,11 +193,11 @@ fn image_in_url(url: &str) -> Option<String> {
         return Some(scope.strip_prefix("repository:")?.rsplit_once(':')?.0.to_owned());
     }
     if let Some(name) = value("fromImage") {
-        return Some(value("tag").map_or_else(|| name.to_string(), |tag| joined(&name, &tag)));
+        return Some(value("tag").map_or_else(|| name.to_string(), |tag| with_reference(&name, &tag)));
     }
     let (_, path) = path.split_once("/v2/")?;
     match path.rsplit_once("/manifests/") {
-        Some((name, reference)) => Some(joined(name, reference)),
+        Some((name, reference)) => Some(with_reference(name, reference)),
         None => ["/blobs/", "/referrers/", "/tags/"].iter().find_map(|part| Some(path.rsplit_once(part)?.0.to_owned())),
     }
 }

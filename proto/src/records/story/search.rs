@@ -1,38 +1,38 @@
-//! Which stories a search finds, and in which order.
+//! Searches the records of failed and slow requests ("stories"): which ones match, and in which order they are
+//! returned.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
-use std::time::Duration;
 
 use super::search_terms::SearchTerms;
 use super::{Cause, STORY_KEPT, Story};
 use crate::configuration::registry::GroupId;
+use crate::limits;
 use crate::time::Timestamp;
 
-/// Most stories in the response to a search.
+/// Most records of failed or slow requests that one search returns.
 pub const STORIES_FOUND_MAX: usize = 100;
-/// The time for which a search counts failed requests by cause.
-pub const CAUSES_COUNTED_FOR: Duration = Duration::from_secs(3600);
 
-/// A search for stories.
+/// A search in the records of failed and slow requests.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StoryQuery {
-    /// Only the stories of this group.
+    /// If set, only requests that belong to this group (tenant) are searched.
     pub group: Option<GroupId>,
-    /// Only those of this account.
+    /// If set, only requests of this account, such as `token:ci`, are searched.
     pub account: Option<String>,
-    /// Only those of clients with this address.
+    /// If set, only requests from this IP address are searched.
     pub client: Option<IpAddr>,
     pub cause: Option<Cause>,
     pub terms: SearchTerms,
-    /// Only failed requests from this time on, and of those for one tag or digest only the last. Other stories are not read.
+    /// If set, only requests that failed at or after this time are searched, and only the latest failure of each tag or
+    /// digest is returned.
     pub last_failures_since: Option<Timestamp>,
     pub now: Timestamp,
     pub limit: usize,
 }
 
-/// The failed requests with one cause.
+/// How many requests failed with one cause, and when the first of them did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CauseCount {
     pub requests: u64,
@@ -42,19 +42,24 @@ pub struct CauseCount {
 /// The result of a [`StoryQuery`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FoundStories {
-    /// Those with a request id of the terms if there are any, else those that agree with the other terms. Recent ones of
-    /// clients with a token come first, and those of clients without a right to the registry last; otherwise the newest.
+    /// The records of the requests whose id is in the search terms. If there are none, the records that match the other
+    /// terms.
+    ///
+    /// Recent requests of authenticated clients come first, and requests of clients without permission for the registry
+    /// come last. Within each of these classes, the newest is first.
     pub stories: Vec<Story>,
-    /// The failed requests within [`CAUSES_COUNTED_FOR`], whatever the terms are.
+    /// The number of failed requests by cause within the last [`limits::RECENT_FAILURE_AGE`], regardless of the search
+    /// terms.
     pub causes: BTreeMap<Cause, CauseCount>,
 }
 
 impl FoundStories {
-    /// Adds the matches among `stories`.
+    /// Adds the request records in `stories` that match `query` to this result, and then sorts it and cuts it to the
+    /// query's limit.
     pub fn search(&mut self, query: &StoryQuery, stories: impl IntoIterator<Item = Story>) {
         let terms = &query.terms;
         for story in stories.into_iter().filter(|story| query.includes(story)) {
-            if story.has_failed && query.now.since(story.at) < CAUSES_COUNTED_FOR {
+            if story.has_failed && query.now.since(story.at) < limits::RECENT_FAILURE_AGE {
                 let count = self.causes.entry(story.cause).or_insert(CauseCount { requests: 0, first_at: story.at });
                 count.requests += 1;
                 count.first_at = count.first_at.min(story.at);
@@ -65,13 +70,14 @@ impl FoundStories {
         }
         if self.stories.iter().any(|story| terms.singles_out(story)) {
             self.stories.retain(|story| terms.names(story));
-            // Clients can choose their request ids. One without a token must not hide the story of another.
+            // Clients can choose their request ids. If an anonymous client reuses the id of an authenticated one, the
+            // anonymous request's record is dropped, so that it cannot hide the real one.
             let with_token = self.stories.iter().filter(|story| story.has_token());
             let ids: HashSet<String> = with_token.map(|story| story.request_id.clone()).collect();
             self.stories.retain(|story| story.has_token() || !ids.contains(&story.request_id));
         }
         self.stories.sort_by_key(|story| query.order(story));
-        // A gateway may still have a story that the metadata has just stored.
+        // A request's record can be found twice: in the metadata store, and in the gateway that has just sent it there.
         self.stories.dedup_by(|one, other| (one.at, &one.request_id) == (other.at, &other.request_id));
         if query.last_failures_since.is_some() {
             let mut seen = HashSet::new();
@@ -81,7 +87,8 @@ impl FoundStories {
         self.stories.truncate(query.limit.min(STORIES_FOUND_MAX));
     }
 
-    /// Whether the result is full of stories that come before one of the time `at`.
+    /// Whether the result is full, and everything in it outranks the record of a request that ended at `at`. The caller
+    /// can then skip that record without decoding it.
     pub fn is_full_before(&self, query: &StoryQuery, has_token: bool, at: Timestamp) -> bool {
         let is_before = |last: &Story| query.order(last) < (false, query.order_of_authorized(has_token, at));
         self.stories.len() >= query.limit.min(STORIES_FOUND_MAX) && self.stories.last().is_none_or(is_before)
@@ -93,9 +100,11 @@ impl StoryQuery {
         (story.is_unauthorized(), self.order_of_authorized(story.has_token(), story.at))
     }
 
-    /// An old story does not hide the anonymous pull that has just failed, except in the last failures, which are a set.
+    /// The sort key for a request's record: recent requests of authenticated clients first, then the newest first. Old
+    /// authenticated requests get no priority, so that they cannot hide an anonymous pull that has just failed. With
+    /// `last_failures_since`, all requests count as recent.
     fn order_of_authorized(&self, has_token: bool, at: Timestamp) -> (bool, Reverse<Timestamp>) {
-        let is_recent = self.last_failures_since.is_some() || self.now.since(at) < CAUSES_COUNTED_FOR;
+        let is_recent = self.last_failures_since.is_some() || self.now.since(at) < limits::RECENT_FAILURE_AGE;
         (!(has_token && is_recent), Reverse(at))
     }
 
@@ -115,7 +124,9 @@ mod tests {
 
     fn found(query: &StoryQuery, stories: &[Story]) -> Vec<String> {
         let mut found = FoundStories::default();
-        stories.iter().for_each(|story| found.search(query, [story.clone()]));
+        for story in stories.iter() {
+            found.search(query, [story.clone()]);
+        }
         found.stories.into_iter().map(|story| story.request_id).collect()
     }
 

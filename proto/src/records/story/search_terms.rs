@@ -1,38 +1,42 @@
-//! Extracts search terms from the error that a client printed: request ids, images, digests, statuses, and failures of the client
-//! itself. Decides which stories match them. A log is first reduced to its last failed pull.
+//! Extracts search terms from the error that a client printed: request ids, images, digests, statuses, and failures of
+//! the client itself. Decides which records of failed requests match them. A CI log is first reduced to its last failed
+//! pull.
 
 use std::fmt;
 
-use super::client_log::{self, NO_ERROR};
+use super::client_error_phrases::{SYMPTOMS, Symptom, has_any, symptoms_in};
+use super::last_failure_in_ci_log::{self, NO_ERROR};
 pub use super::names_in_line::{REQUEST_ID_MAX, is_request_id};
 use super::names_in_line::{failed_digests, images_in, marked, request_ids_in};
-use super::symptom::{SYMPTOMS, Symptom, has_any, symptoms_in};
 use super::{Cause, Story};
 use crate::configuration::registry::RegistryId;
 use crate::image::digest::Digest;
 use crate::image::name::Reference;
 use crate::image::reference::{ImageReference, without_command};
 
-/// Most terms of each kind. The last ones are kept.
+/// Most search terms of each kind (request ids, images, digests). If a text has more, the last ones are kept.
 const TERMS_MAX: usize = 4;
 
-/// What the errors of Docker Hub have. The first phrase stands for all in the text form.
+/// Phrases that identify an error as coming from Docker Hub. If either is found, the `Display` form of the search terms
+/// contains the first.
 const DOCKER_HUB_PHRASES: [&str; 2] = ["registry-1.docker.io", "docker.com/increase-rate-limit"];
 
-/// The terms of a search for stories. Their text form contains nothing else of the original text, which may have secrets.
+/// The terms of a search for failed requests, extracted from text that a user has pasted. Their `Display` form contains
+/// only the terms, because the rest of the text may contain secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SearchTerms {
     request_ids: Vec<String>,
     images: Vec<ImageReference>,
     digests: Vec<Digest>,
     symptoms: Vec<Symptom>,
-    /// The images are from a log without any known error of a pull.
+    /// Whether the images were taken from a log in which no pull error was recognised.
     has_no_error: bool,
-    /// The error is Docker Hub's and names nothing, as `docker pull` prints it after its mirror has failed.
+    /// Whether the text is an error from Docker Hub that names no image. `docker pull` prints such an error when its
+    /// mirror has failed and its fallback to Docker Hub fails too.
     is_from_docker_hub: bool,
 }
 
-/// The last different items, at most [`TERMS_MAX`].
+/// The last distinct items, at most [`TERMS_MAX`].
 fn last<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
     items.fold(Vec::new(), |mut last, item| {
         last.retain(|other| *other != item);
@@ -42,22 +46,22 @@ fn last<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
 }
 
 impl SearchTerms {
-    /// Reads a client's output, a pull command, an image, a digest or a request id.
+    /// Extracts the terms from a client's output, a pull command, an image, a digest or a request id.
     pub fn of(text: &str) -> Self {
-        let text = client_log::without_colours(text);
+        let text = last_failure_in_ci_log::without_colours(text);
         let text = text.trim();
         let word = Some(text).filter(|text| !text.contains(char::is_whitespace));
         let in_command = Some(without_command(text)).filter(|_| !text.contains('\n'));
-        // The text form is reduced already.
+        // A text that the `Display` implementation has produced is not a log, and needs no reduction.
         let is_text_form = text.starts_with('(') && in_command.is_some();
-        let reduced = if is_text_form { None } else { client_log::reduced(text) };
+        let reduced = if is_text_form { None } else { last_failure_in_ci_log::reduced(text) };
         let text = reduced.as_deref().unwrap_or(text);
         let request_ids = request_ids_in(text).chain(word.filter(|id| is_request_id(id.as_bytes())));
         let digests = text.lines().flat_map(failed_digests).chain(marked(text, "(digest ")).chain(word);
         let named = marked(text, "(image ").chain(in_command).filter(|name| name.parse::<Digest>().is_err());
         let in_lines = text.lines().filter(|line| !line.contains("(image ")).flat_map(images_in);
         let images = in_lines.chain(named.filter_map(|name| name.parse().ok()));
-        // Stories have no host.
+        // The host is dropped, because the records of failed requests name their image without a host.
         let images = most_exact(last(images.map(|image| ImageReference { namespace: None, ..image })));
         let terms = Self {
             has_no_error: !images.is_empty() && text.contains(NO_ERROR),
@@ -71,7 +75,8 @@ impl SearchTerms {
         Self { is_from_docker_hub: names_hub && !terms.is_specific() && !terms.symptoms.is_empty(), ..terms }
     }
 
-    /// Reads the prefixes of registries in the names of the images.
+    /// Resolves image names such as `team/alpine`, whose first segment selects a virtual registry. `registry_of`
+    /// returns the registry for such a segment.
     #[must_use]
     pub fn with_prefixes(mut self, registry_of: impl Fn(&str) -> Option<RegistryId>) -> Self {
         let images = self.images.into_iter().map(|image| image.with_prefix(&registry_of).unwrap_or(image));
@@ -79,13 +84,14 @@ impl SearchTerms {
         self
     }
 
-    /// Terms that fit all stories of one repository and, if given, tag.
+    /// Search terms that match all recorded requests for the repository of `image`, and for its tag if it has one.
     pub fn of_image(image: ImageReference) -> Self {
         Self { images: vec![image], ..Self::default() }
     }
 
-    /// The images alone, if the error may come from another registry. After a mirror fails, a client goes on to the next registry,
-    /// and prints only the error of that one. A request id or a prefix shows that the error is Roadstead's own.
+    /// Returns terms with only the images, if the error may come from a registry other than Roadstead. When a mirror
+    /// fails, a client falls back to the next registry, and prints only that registry's error. `None` if a request id
+    /// or a registry prefix shows that the error is Roadstead's own.
     pub fn at_mirror(&self) -> Option<Self> {
         let may_be_foreign = self.request_ids.is_empty()
             && !self.shows_no_failure()
@@ -100,7 +106,8 @@ impl SearchTerms {
         self.has_no_error
     }
 
-    /// Whether the text shows that the client went on after each error of a pull, or that its pulls worked.
+    /// Whether the pasted log shows that no pull failed for good: the pulls worked, or the client carried on after each
+    /// error.
     pub fn shows_no_failure(&self) -> bool {
         self.symptoms.contains(&Symptom::NoFailure)
     }
@@ -114,7 +121,8 @@ impl SearchTerms {
         *self == Self::default()
     }
 
-    /// Whether the text names a request, an image or a digest, and not only a symptom.
+    /// Whether the searched text names a request, an image or a digest, and not only a kind of error such as an HTTP
+    /// status.
     pub fn is_specific(&self) -> bool {
         !self.request_ids.is_empty() || self.names_content()
     }
@@ -123,7 +131,8 @@ impl SearchTerms {
         !self.images.is_empty() || !self.digests.is_empty()
     }
 
-    /// If the terms are specific, each story that they name or fit contains one of these words.
+    /// Words by which request records can be filtered before they are decoded. If the terms name a request, an image or
+    /// a digest, every matching record contains one of these words.
     pub fn words(&self) -> Vec<String> {
         let repositories = self.images.iter().map(|image| image.repository.to_string());
         let digests = self.digests.iter().map(Digest::to_string);
@@ -132,19 +141,22 @@ impl SearchTerms {
 
     /// The failure of the client's own machine or network, if the text shows one.
     pub fn cause_at_client(&self) -> Option<Cause> {
-        // The first one: a client that has got an answer or a part of a layer has reached the gateway.
+        // Only the first kind of error that was recognised counts. The list is ordered so that an HTTP status or a
+        // broken layer download comes before connection errors, because either proves that the client reached the
+        // gateway.
         match self.symptoms.first()? {
             Symptom::OfClient(cause) => Some(*cause),
             Symptom::Status(_) | Symptom::BrokenLayer | Symptom::NoFailure => None,
         }
     }
 
-    /// Whether the text has the request id of a story.
+    /// Whether the search terms contain the id of the request that `story` records.
     pub fn names(&self, story: &Story) -> bool {
         self.request_ids.contains(&story.request_id)
     }
 
-    /// Whether the id outweighs all other terms. A single word may be an image, whatever id a client has chosen.
+    /// Whether the search terms contain the id of the recorded request, so that all other terms can be ignored. An id
+    /// does not count if it could also be an image name, because clients choose their own ids.
     pub fn singles_out(&self, story: &Story) -> bool {
         self.names(story) && !self.may_be_image(&story.request_id)
     }
@@ -153,14 +165,16 @@ impl SearchTerms {
         self.images.iter().any(|image| image.repository.as_str() == request_id)
     }
 
-    /// Whether a story that fits is of the pull that the text is about. It is not, if the text names another request or no error.
+    /// Whether the recorded request certainly belongs to the pull that the user's pasted text is about. A match by
+    /// image or digest is not enough if the text names another request id, or shows no error.
     pub fn identify(&self, story: &Story) -> bool {
         let has_error = !self.has_no_error && !self.shows_no_failure();
         let may_be_meant = has_error && self.request_ids.iter().all(|id| self.may_be_image(id));
         self.names(story) || (may_be_meant && self.have_content_of(story))
     }
 
-    /// Digests count only without images: the digest of an image is not that of its layer that failed.
+    /// Whether the recorded request was for one of the images in the search terms. Digests are compared only if the
+    /// terms have no images: an error text often has the image's digest, while the record has that of the failed layer.
     fn have_content_of(&self, story: &Story) -> bool {
         if self.images.is_empty() {
             return story
@@ -181,9 +195,11 @@ impl SearchTerms {
         self.symptoms.contains(&Symptom::Status(401))
     }
 
-    /// Whether a story is of one of the images or digests, and ended as the text says.
+    /// Whether the recorded request was for one of the searched images or digests, and ended with the kind of error
+    /// that the pasted text shows.
     pub fn fit(&self, story: &Story) -> bool {
-        // The story of that request is lost, and others with its symptom would be guesses.
+        // If the terms have request ids but no image or digest, only those ids can match, and they are compared
+        // separately. Other requests with the same kind of error would be mere guesses.
         if !self.names_content() && !self.request_ids.is_empty() {
             return false;
         }
@@ -191,7 +207,8 @@ impl SearchTerms {
             return false;
         }
         let has = |symptom: &Symptom| match symptom {
-            // A load balancer that gives up closes its connection, and answers itself.
+            // Status 0 means that the gateway sent no response. That fits a 502 to 504 from a load balancer, which
+            // closes its connection to the gateway and answers the client itself.
             Symptom::Status(502..=504) if story.status == 0 => true,
             Symptom::Status(status) => *status == story.status,
             Symptom::BrokenLayer => story.has_failed && story.operation == "blob",
@@ -203,13 +220,15 @@ impl SearchTerms {
     }
 }
 
-/// Clients look for signatures beside a pull, and most images have none.
+/// Whether the recorded request got a 404 for a signature or for referrers. Such a 404 is normal: clients look for
+/// signatures during a pull, and most images have none.
 fn is_missing_signature(story: &Story) -> bool {
     let tag = story.reference.as_ref().and_then(Reference::tag);
     story.status == 404 && (story.operation == "referrers" || tag.is_some_and(|tag| tag.subject().is_some()))
 }
 
-/// Messages repeat an image without its registry or its tag.
+/// Drops each image that is a shorter form of another one in the list. Error messages often repeat an image without its
+/// registry or its tag.
 fn most_exact(all: Vec<ImageReference>) -> Vec<ImageReference> {
     all.iter().filter(|image| !all.iter().any(|other| other != *image && includes(image, other))).cloned().collect()
 }
@@ -222,7 +241,8 @@ fn includes(image: &ImageReference, other: &ImageReference) -> bool {
         && (image.reference.is_none() || image.reference == other.reference)
 }
 
-/// A request for a digest may belong to any tag of its repository, and a blob to any image.
+/// Whether the recorded request can belong to a pull of `image`. A request by digest matches any tag of its repository,
+/// and a request for a blob matches any tag or digest.
 fn is_of(image: &ImageReference, story: &Story) -> bool {
     let Some(repository) = story.repository.as_ref().map(|name| name.as_str()) else { return false };
     let named = image.repository.as_str();
@@ -237,7 +257,7 @@ fn is_of(image: &ImageReference, story: &Story) -> bool {
     is_repository && is_reference && image.registry.is_none_or(|registry| story.registry == Some(registry))
 }
 
-/// A text from which [`SearchTerms::of`] reads the same terms.
+/// Writes the search terms as a text that [`SearchTerms::of`] parses back into the same terms.
 impl fmt::Display for SearchTerms {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for id in &self.request_ids {

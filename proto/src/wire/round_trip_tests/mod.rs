@@ -10,7 +10,6 @@ use proptest::prelude::*;
 
 use self::strategies::*;
 use super::*;
-use crate::cache::cleanup_preview::{Preview, PreviewQuery, PreviewedImage};
 use crate::cache::entry::{Absence, BlobLocation, ContentAccess, Descriptor, EntryRef, Route, TagEntry, TagKey, Usage};
 use crate::cache::lease::{GatewayId, LeaseKey, SessionId};
 use crate::cache::object::{
@@ -39,9 +38,7 @@ use crate::metadata::query::{
     UpstreamContent,
 };
 use crate::metadata::refusal::Refusal;
-use crate::metadata::row::{
-    Children, Cleanup, Counters, EntryCount, EntryUse, Indexed, LastUse, Lease, Purge, Session,
-};
+use crate::metadata::row::{Children, Counters, EntryCount, EntryUse, Indexed, LastUse, Lease, Purge, Session};
 use crate::time::Timestamp;
 
 #[track_caller]
@@ -86,7 +83,6 @@ fn no_decoding_panics(bytes: &[u8]) {
     decode_does_not_panic::<CleanupPolicy>(bytes);
     decode_does_not_panic::<Children>(bytes);
     decode_does_not_panic::<EntryUse>(bytes);
-    decode_does_not_panic::<Cleanup>(bytes);
     decode_does_not_panic::<IdentityProvider>(bytes);
     decode_does_not_panic::<ClaimRule>(bytes);
     decode_does_not_panic::<GitLabInstance>(bytes);
@@ -165,7 +161,6 @@ proptest! {
         key in object(),
         descriptor in descriptor(),
         numbers in any::<(u64, u64, u64, u64)>(),
-        sha1 in option::of(any::<[u8; 20]>()),
         etag in option::of(".{0,9}"),
         gone_since in option::of(time()),
         not_here in vec(any::<(u64, u64, u32)>(), 0..4),
@@ -179,7 +174,7 @@ proptest! {
         let Descriptor { digest, media_type, kind, .. } = descriptor.clone();
         assert_round_trip(&descriptor);
         let create_revision = Revision(b);
-        assert_round_trip(&ContentAccess { size, media_type, kind, sha1, created_at, create_revision, upstream_epoch });
+        assert_round_trip(&ContentAccess { size, media_type, kind, created_at, create_revision, upstream_epoch });
         let checked_at = Timestamp(size);
         let upstream_etag = etag.clone();
         let history = [SeenDigest { digest, first_seen_at: created_at }].into_iter().collect();
@@ -255,7 +250,7 @@ proptest! {
         token in put_token(),
         (a, b) in any::<(u64, u64)>(),
         (created_at, updated_at, maybe) in (time(), time(), option::of(time())),
-        (cleanup, deleted, failure) in (cleanup(), any::<(u64, u64)>(), option::of(".{0,9}")),
+        (cleanup, deleted) in (cleanup(), any::<(u64, u64)>()),
         (provider, claim_rule, url, rules) in (provider(), claim_rule(), web_url(), project_rules()),
     ) {
         let key = SigningKey { id: SigningKeyId(a), sealed, public, created_at, retired_at: maybe };
@@ -266,20 +261,13 @@ proptest! {
         let tokens = vec![TokenView { token, last_used_at: maybe }];
         assert_round_trip(&QueryResponse::Tokens(tokens));
         assert_query_round_trip(Query::Tokens(maybe.map(|at| GroupId(at.0))));
-        let (deleted_entries, deleted_bytes) = deleted;
-        let run = CleanupRun { at: updated_at, deleted_entries, deleted_bytes, failure };
-        let token = FencingToken(a);
-        let after = maybe.map(|at| at.0.to_be_bytes().to_vec());
-        let upstream = UpstreamId(b);
-        let keep = maybe.map(|at| Duration::from_secs(at.0));
-        assert_round_trip(&Cleanup { run: token, progress_at: updated_at, upstream, after, deleted_entries, deleted_bytes, keep });
+        let run = CleanupRun { at: updated_at, unused_since: created_at, deleted_objects: deleted.0, deleted_bytes: deleted.1 };
         assert_round_trip(&EntryUse { at: created_at, groups: [GroupId(created_at.0)].into() });
         assert_round_trip(&Children(vec![Digest::Sha256(public), Digest::sha256(&public)]));
         let policy = CleanupPolicy {
             group: GroupId(b),
             settings: cleanup,
             next_run_at: maybe,
-            running_since: maybe,
             last_run: maybe.map(|_| run),
             created_at,
             updated_at,
@@ -335,12 +323,8 @@ proptest! {
         assert_round_trip(&QueryResponse::Storage(StorageView { usage, retired: vec![retired] }));
         let region = crate::configuration::registry::RegionId::default_region();
         assert_query_round_trip(Query::Storage(StorageQuery { region: region.clone(), after: Revision(revision) }));
-        let eviction = EvictObjects { region: region.clone(), live_bytes: size, protected: vec!["a/**:1.*".parse().expect("a pattern")], selected: vec![object.digest], forget_protected: is_live, divided_bytes: count };
+        let eviction = EvictObjects { region: region.clone(), live_bytes: size, protected: vec!["a/**:1.*".parse().expect("a pattern")], forget_protected: is_live, divided_bytes: count };
         assert_round_trip(&eviction);
-        assert_query_round_trip(Query::Preview(PreviewQuery { group: GroupId(count), keep: Duration::from_millis(size), region, at }));
-        let image = PreviewedImage { upstream: UpstreamId(count), repository: "a/b".parse().expect("a name"), bytes: size };
-        let preview = Preview { entries: count, objects: size, bytes: revision, images: vec![image], is_complete: is_live };
-        assert_round_trip(&QueryResponse::Preview(preview));
     }
 
     #[test]

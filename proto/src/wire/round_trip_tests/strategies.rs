@@ -36,10 +36,10 @@ use crate::image::media_type::MediaType;
 use crate::image::name::Reference;
 use crate::image::pattern::Pattern;
 use crate::metadata::command::{
-    Bootstrap, Command, CreateRegistry, CreateToken, EndCleanup, PutToken, UpdateCleanupPolicy, UpdateRegistry,
+    Bootstrap, Command, CreateRegistry, CreateToken, PutToken, UpdateCleanupPolicy, UpdateRegistry,
 };
 use crate::metadata::fleet::{RateReading, Registration, Report, RetryAfter, SourceFailure, SourceStatus};
-use crate::metadata::outcome::{CleanupProgress, CompletionResult, Outcome};
+use crate::metadata::outcome::{CompletionResult, Outcome};
 use crate::metadata::refusal::Refusal;
 use crate::text::{Description, DisplayName};
 use crate::time::Timestamp;
@@ -161,16 +161,15 @@ pub(super) fn settings() -> impl Strategy<Value = UpstreamSettings> {
 }
 
 pub(super) fn fetched() -> impl Strategy<Value = FetchedContent> {
-    let sha1 = option::of(any::<[u8; 20]>());
-    let more = (kind(), sha1, vec(descriptor(), 0..4), option::of(any::<u64>()), any::<(bool, u64)>());
+    let more = (kind(), vec(descriptor(), 0..4), option::of(any::<u64>()), any::<(bool, u64)>());
     (object(), region(), any::<u64>(), media(), more).prop_map(
-        |(object, region, size, media_type, (kind, sha1, children, unreadable, (copied, group)))| FetchedContent {
+        |(object, region, size, media_type, (kind, children, unreadable, (copied, group)))| FetchedContent {
             object,
             region,
             size,
             media_type,
             kind,
-            sha1,
+
             children,
             unreadable: unreadable.map(FencingToken),
             copied,
@@ -331,25 +330,22 @@ pub(super) fn access_command() -> impl Strategy<Value = Command> {
             notify_on_failure: has_field[4].then_some(settings.notify_on_failure),
         })
     });
-    let end = (any::<(u64, u64, u64, u64)>(), option::of(".{0,9}")).prop_map(
-        |((group, run, deleted_entries, deleted_bytes), failure)| {
-            let group = GroupId(group);
-            let run = FencingToken(run);
-            Command::EndCleanup(EndCleanup { group, run, deleted_entries, deleted_bytes, failure })
-        },
-    );
-    let step = any::<(u64, u64)>().prop_map(|(group, run)| Command::DropUnused {
+    let by_age = (any::<u64>(), time()).prop_map(|(group, confirmed)| Command::EvictUnused {
+        region: RegionId::default_region(),
         group: GroupId(group),
-        run: FencingToken(run),
-        confirmed: Timestamp(run),
+        protected: vec!["a/**".parse().expect("a pattern")],
+        confirmed,
     });
-    let numbered = (any::<u64>(), 0u8..6).prop_map(|(id, kind)| match kind {
+    let by_quota =
+        (any::<(u64, u64, Option<Vec<u8>>)>(), time()).prop_map(|((group, upstream, after), unused_since)| {
+            Command::DropUnused { group: GroupId(group), upstream: UpstreamId(upstream), unused_since, after }
+        });
+    let numbered = (any::<u64>(), 0u8..5).prop_map(|(id, kind)| match kind {
         0 => Command::RevokeToken(TokenId(id)),
         1 => Command::RetireSigningKey(SigningKeyId(id)),
         2 => Command::DeleteIdentityProvider(IdentityProviderId(id)),
         3 => Command::DeleteClaimRule(ClaimRuleId(id)),
-        4 => Command::DeleteCleanupPolicy(GroupId(id)),
-        _ => Command::BeginCleanup { group: GroupId(id), keep: None },
+        _ => Command::DeleteCleanupPolicy(GroupId(id)),
     });
     let named = prop_oneof![
         token,
@@ -371,8 +367,8 @@ pub(super) fn access_command() -> impl Strategy<Value = Command> {
         (any::<u64>(), cleanup())
             .prop_map(|(group, settings)| Command::CreateCleanupPolicy { group: GroupId(group), settings }),
         update,
-        step,
-        end,
+        by_age,
+        by_quota,
     ];
     prop_oneof![2 => named, 1 => numbered]
 }
@@ -518,7 +514,6 @@ fn object_command() -> impl Strategy<Value = Command> {
             region: region(),
             live_bytes,
             protected: protected.into_iter().map(|pattern| pattern.parse().unwrap()).collect(),
-            selected: Vec::new(),
             forget_protected: live_bytes > 9,
             divided_bytes: live_bytes / 2,
         })),
@@ -533,17 +528,17 @@ pub(super) fn location() -> impl Strategy<Value = BlobLocation> {
 }
 
 pub(super) fn content_access() -> impl Strategy<Value = ContentAccess> {
-    (any::<u64>(), media(), kind(), option::of(any::<[u8; 20]>()), time(), any::<u64>()).prop_map(
-        |(size, media_type, kind, sha1, created_at, epoch)| ContentAccess {
+    (any::<u64>(), media(), kind(), time(), any::<u64>()).prop_map(|(size, media_type, kind, created_at, epoch)| {
+        ContentAccess {
             size,
             media_type,
             kind,
-            sha1,
+
             created_at,
             create_revision: Revision(!epoch),
             upstream_epoch: Epoch(epoch),
-        },
-    )
+        }
+    })
 }
 
 pub(super) fn cached() -> impl Strategy<Value = CachedEntry> {
@@ -583,9 +578,7 @@ pub(super) fn outcome() -> impl Strategy<Value = Result<Outcome, Refusal>> {
             bytes,
             is_complete
         })),
-        any::<(u64, u64, u64, bool)>().prop_map(|(run, deleted_entries, deleted_bytes, is_complete)| {
-            Outcome::Cleaned(CleanupProgress { run: FencingToken(run), deleted_entries, deleted_bytes, is_complete })
-        }),
+        any::<Option<Vec<u8>>>().prop_map(|next| Outcome::UnusedDropped { next }),
         any::<bool>().prop_map(|created| Outcome::Bootstrapped { created }),
         any::<u64>().prop_map(|id| Outcome::SessionOpened(SessionId(id))),
         prop_oneof![holder, stored, granted].prop_map(Outcome::Acquired),

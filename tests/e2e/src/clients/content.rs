@@ -1,6 +1,6 @@
 //! The content of the upstream. The manifests of artifacts are made here, because no installed client can make all of them.
 
-use roadstead_loadtest::content::Content;
+use roadstead_synthetic::content::Content;
 use roadstead_testkit::Sandbox;
 use serde_json::json;
 
@@ -22,7 +22,8 @@ pub const ATTESTATION_TYPE: &str = "application/vnd.in-toto+json";
 
 const TINY: &str = "library/tiny";
 
-/// Starts the registry with everything above. Also returns the names of the referrers and the signature of `library/tiny:1`.
+/// Starts the registry with the images and artifacts that the constants of this module name. Also returns the names of
+/// the referrers and the signature of `library/tiny:1`.
 pub async fn start_registry(sandbox: &Sandbox) -> (Distribution<'_>, [String; 3]) {
     let registry = Distribution::start(sandbox);
     let image = registry.push_image(TINY, &["amd64"]).await;

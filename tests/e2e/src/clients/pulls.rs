@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use roadstead_loadtest::content::digest_of;
+use roadstead_synthetic::content::digest_of;
 use roadstead_testkit::Sandbox;
 
 use super::content::{ATTESTED, FILES, IMAGES, MULTI, NESTED_INDEX, WITH_SHA512_LAYER, start_registry};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use roadstead_loadtest::content::{Content, digest_of};
+use roadstead_synthetic::content::{Content, digest_of};
 use roadstead_testkit::documentation::{self, Text};
 use roadstead_testkit::{Process, Sandbox, files, http_client};
 use serde_json::Value;

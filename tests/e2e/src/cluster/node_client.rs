@@ -1,6 +1,6 @@
 //! Calls the nodes as an administrator and as a gateway.
 
-use roadstead_base::metadata::GrpcMeta;
+use roadstead_metadata::GrpcMeta;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_rpc::pb::admin::v1 as admin;
 use roadstead_rpc::{Dialer, Identity, IdentityPem, ProcessRole};

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use reqwest::Client;
-use roadstead_base::metadata::GrpcMeta;
+use roadstead_metadata::GrpcMeta;
 use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::query::{Consistency, ContentQuery};
@@ -133,7 +133,7 @@ impl World {
         Self::start_on(Sandbox::new(), Network::relay(), shape).await
     }
 
-    /// The same, with each process on a host of its own.
+    /// Starts each process on a host (network namespace) of its own, and waits until images can be pulled.
     pub(crate) async fn start_on_hosts(shape: Shape) -> Self {
         Self::start_on(Sandbox::new(), Network::namespaces(), shape).await
     }
@@ -296,7 +296,8 @@ impl World {
         self.until_recorded_in(RegionId::default_region(), image).await
     }
 
-    /// The same for another region.
+    /// Waits until the metadata has the location of an image's manifest and blobs in this region, and the content
+    /// access of the upstream.
     pub(crate) async fn until_recorded_in(&self, region: RegionId, image: &Image) -> Duration {
         let meta = self.meta();
         let repository = image.name.split(':').next().expect("a name");

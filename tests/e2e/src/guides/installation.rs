@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use roadstead_loadtest::registry::{Auth, Authority, Config, Credentials, Recipe, Tls, Upstream};
+use roadstead_synthetic::registry::{Auth, Authority, Config, Credentials, Recipe, Tls, Upstream};
 use roadstead_testkit::documentation::{Text, page};
 use roadstead_testkit::{Process, Roadstead, Sandbox};
 

@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 
-use roadstead_loadtest::content::digest_of;
+use roadstead_synthetic::content::digest_of;
 use roadstead_testkit::{Process, Sandbox, eventually, http_client};
 use serde_json::{Value, json};
 
@@ -110,7 +110,7 @@ impl<'a> Distribution<'a> {
         self.push_blob_as(repository, media_type, &digest_of(&content), content).await
     }
 
-    /// The same under a digest of any algorithm.
+    /// Pushes a blob under the given digest, which may use any algorithm. Returns the descriptor.
     pub async fn push_blob_as(&self, repository: &str, media_type: &str, digest: &str, content: Vec<u8>) -> Value {
         let descriptor = json!({ "mediaType": media_type, "digest": digest, "size": content.len() });
         let session =

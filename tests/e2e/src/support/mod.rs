@@ -7,8 +7,8 @@ pub mod public_registries;
 
 use std::time::Duration;
 
-use roadstead_loadtest::image::{Blob, Image};
-use roadstead_loadtest::registry::{Config, Upstream};
+use roadstead_synthetic::image::{Blob, Image};
+use roadstead_synthetic::registry::{Config, Upstream};
 use roadstead_testkit::{Roadstead, Sandbox, eventually};
 
 /// The default address of `roadstead serve`.

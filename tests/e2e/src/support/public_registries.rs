@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use roadstead_loadtest::registry::{Auth, Authority, Config, Profile, Recipe, Tls, Upstream};
+use roadstead_synthetic::registry::{Auth, Authority, Config, Profile, Recipe, Tls, Upstream};
 use roadstead_testkit::Sandbox;
 
 /// The file with the authority of their certificates.
@@ -26,7 +26,8 @@ pub fn images() -> [&'static str; 4] {
     REGISTRIES.map(|(.., image)| image)
 }
 
-/// Starts them in the order above. `gitlab.example` and `images.example` become names of this machine.
+/// Starts a synthetic upstream for each entry of `REGISTRIES`, in that order. `gitlab.example` and `images.example`
+/// become names of this machine.
 pub async fn start(sandbox: &Sandbox) -> Vec<Upstream> {
     let authority = Arc::new(Authority::new("public registries"));
     sandbox.write(CA_FILE, &authority.pem());

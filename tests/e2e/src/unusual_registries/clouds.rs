@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use roadstead_loadtest::registry::Config;
+use roadstead_synthetic::registry::Config;
 use roadstead_testkit::{Sandbox, eventually, http_client, repository};
 use serde_json::Value;
 
@@ -105,7 +105,9 @@ async fn pulls_from_emulated_clouds_go_on_over_ten_expiries() {
     // A pod has no metadata service.
     roadstead.stop();
     sandbox.run("ip address del 169.254.169.254/32 dev lo");
-    POD.iter().for_each(|(name, value)| sandbox.set(name, value));
+    for (name, value) in POD.iter() {
+        sandbox.set(name, value);
+    }
     let _roadstead = sandbox.serve("--upstream-ca cloud.pem --auth-file-dir secrets");
     assert_eq!([new_tag(ECR_BY_ROLE).await.status(), new_tag(ACR).await.status()], [200; 2]);
 }

@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 
-use roadstead_loadtest::image::Image;
+use roadstead_synthetic::image::Image;
 use roadstead_testkit::{Process, Sandbox, repository};
 
 use super::certificate::Certificate;

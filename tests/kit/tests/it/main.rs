@@ -1,4 +1,4 @@
-//! Checks the documentation without running a program: its links, its table of contents, and its length.
+//! Checks the documentation without running a program: its links, its table of contents, its length, and its time limits.
 
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
@@ -109,6 +109,36 @@ fn the_pages_stay_short() {
     }
     let total: usize = manual().map(|(_, text)| words(&text)).sum();
     assert!(total <= 30_000, "the pages for users and operators have {total} words");
+}
+
+/// The milliseconds of a product and its unit: `7 * 24` and `hours` in the code, or `7` and `days` on a page.
+fn milliseconds(product: &str, unit: &str) -> u64 {
+    let factor: u64 = match unit {
+        "ms" | "millis" => 1,
+        "s" | "secs" => 1000,
+        "min" | "mins" => 60_000,
+        "h" | "hours" => 3_600_000,
+        "days" => 86_400_000,
+        _ => panic!("{product} has the unknown unit {unit}"),
+    };
+    factor * product.split('*').map(|number| number.trim().replace('_', "").parse::<u64>().unwrap()).product::<u64>()
+}
+
+#[test]
+fn the_time_limits_have_the_values_of_their_constants() {
+    let is_program = |name: &str| name.ends_with(".rs") && !name.contains("tests") && !name.starts_with("loadtest/");
+    let program: String = sources().into_iter().filter(|(name, _)| is_program(name)).map(|(_, text)| text).collect();
+    let page = fs::read_to_string(repository("docs/reference/time-limits.md")).unwrap();
+    for row in page.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| What |")) {
+        let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
+        let name = cells.last().unwrap().trim_matches('`');
+        let start = format!("const {name}: Duration = Duration::from_");
+        let definitions: Vec<&str> = program.lines().filter_map(|line| Some(line.split_once(&start)?.1)).collect();
+        assert_eq!(definitions.len(), 1, "{name} needs exactly one definition with a literal value");
+        let (unit, product) = definitions[0].trim_end_matches(");").split_once('(').unwrap();
+        let (number, documented_unit) = cells[1].split_once(' ').unwrap();
+        assert_eq!(milliseconds(number, documented_unit), milliseconds(product, unit), "{row}");
+    }
 }
 
 /// Tests take either the marked blocks of a page, or all of them. So an unmarked block beside a marked one is forgotten.

@@ -18,6 +18,7 @@ use roadstead_rpc::Dialer;
 use roadstead_storage::ChecksumKeys;
 use roadstead_storage::config::DiskConfig;
 use roadstead_storage::object::{ObjectTier, Options};
+use roadstead_storage::open::Opened;
 use roadstead_storage::testing::faulty::FaultyStore;
 use tokio_util::sync::CancellationToken;
 
@@ -102,13 +103,14 @@ pub(crate) async fn components(
             return None;
         }
     };
-    let (segments, cluster_objects) = (objects.segments(), objects.cluster_objects());
-    let store = roadstead_storage::open::stack(objects, &storage, &telemetry.meter()).await;
+    let Opened { store, disk, segments, cluster_objects, .. } =
+        roadstead_storage::open::stack(objects, &storage, &telemetry.meter()).await;
     Some(Components {
         nodes: None,
         meta: Arc::clone(&meta) as Arc<_>,
         leases: meta,
         store,
+        disk,
         segments,
         cluster_objects,
         regions: HashMap::new(),

@@ -9,7 +9,7 @@ pub(crate) mod watcher;
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_base::metadata::GrpcMeta;
+use roadstead_metadata::GrpcMeta;
 use roadstead_rpc::Dialer;
 
 use crate::net::Network;

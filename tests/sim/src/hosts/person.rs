@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_base::metadata::GrpcMeta;
+use roadstead_metadata::GrpcMeta;
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::cache::object::ObjectsQuery;
 use roadstead_proto::configuration::registry::{GroupId, RegionId, UpstreamId};

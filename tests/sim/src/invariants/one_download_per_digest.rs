@@ -51,14 +51,20 @@ pub(super) fn check(events: &[Event]) -> Vec<String> {
             EventKind::Fault(fault) if allows_repetition(fault) || (is_isolated && fault == "connect") => {
                 is_isolated = fault != "connect" && (is_isolated || !fault.starts_with("bucket"));
                 last_fault = Some(event.at);
-                downloads.values_mut().for_each(|download| download.may_repeat = true);
+                for download in downloads.values_mut() {
+                    download.may_repeat = true;
+                }
             }
             EventKind::Removed(_) => {
                 last_fault = Some(event.at);
-                downloads.values_mut().for_each(|download| download.may_repeat = true);
+                for download in downloads.values_mut() {
+                    download.may_repeat = true;
+                }
             }
             EventKind::SessionLost => {
-                downloads.values_mut().filter(|of| of.host == event.host).for_each(|of| of.may_repeat = true);
+                for of in downloads.values_mut().filter(|of| of.host == event.host) {
+                    of.may_repeat = true;
+                }
             }
             EventKind::MetadataOutage(true) => drop(without_metadata.insert(&event.host)),
             EventKind::MetadataOutage(false) | EventKind::Started(_) => drop(without_metadata.remove(&event.host)),
@@ -109,7 +115,9 @@ pub(super) fn check(events: &[Event]) -> Vec<String> {
                 let recorded = downloads
                     .iter_mut()
                     .filter(|((digest, host), _)| *host == event.host && key.contains(digest.as_str()));
-                recorded.for_each(|(_, download)| download.is_recorded = true);
+                for (_, download) in recorded {
+                    download.is_recorded = true;
+                }
             }
             EventKind::DownloadEnded { get, ending: Ending::Broken | Ending::Wrong | Ending::Cancelled, .. } => {
                 if let Some(download) = gets.get(get).and_then(|key| downloads.get_mut(key)) {

@@ -1,4 +1,5 @@
-//! Differences of one object, as text and as request fields.
+//! Compares a declared registry or upstream with the one on the server. Produces the lines of the plan and the fields
+//! to send.
 
 use roadstead_api::spec::{Field, upstream_settings};
 use roadstead_api::{FullUpstream, Rule, UpstreamSpec};
@@ -9,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::steps::{Action, Step};
 
 pub(super) struct ObjectDiff {
-    /// Such as `upstream default/hub`.
+    /// The object's name in the lines of the plan, such as `upstream default/hub`.
     object: String,
     lines: Vec<String>,
 }
@@ -23,7 +24,8 @@ impl ObjectDiff {
         self.lines.push(format!("~ {}: {text}", self.object));
     }
 
-    /// Returns the desired value if it differs from the current one.
+    /// Compares one field of the object. If the declared value differs from the server's, adds a line to the plan and
+    /// returns the declared value.
     pub(super) fn field<T: PartialEq + Clone>(
         &mut self,
         name: &str,
@@ -40,7 +42,8 @@ impl ObjectDiff {
         (!self.lines.is_empty()).then_some(Step { action, lines: self.lines })
     }
 
-    /// Lists the rules that are added, removed, changed and moved. Returns whether there are any.
+    /// Adds a line to the plan for each image rule (such as `deny internal/**`) that is added, removed, changed or
+    /// moved. Returns whether it added any line.
     pub(super) fn rules(&mut self, current: &[Rule], desired: &[Rule]) -> bool {
         let lines = self.lines.len();
         let mut left: Vec<(usize, &Rule)> = current.iter().enumerate().collect();
@@ -74,12 +77,13 @@ impl ObjectDiff {
     }
 }
 
-/// Formats a value for a line. An empty one is shown as `nothing`.
+/// Formats a value for a line of the plan. An empty value is shown as `nothing`.
 fn text(value: &str) -> String {
     if value.is_empty() { "nothing".to_owned() } else { shown(value) }
 }
 
-/// The settings of an upstream that differ, except for its address and credentials.
+/// Returns those settings of an upstream whose value in the file differs from the server's, and adds a line for each to
+/// `difference`. The URL and the credentials are not compared here.
 pub(super) fn settings(desired: &UpstreamSpec, current: &FullUpstream, difference: &mut ObjectDiff) -> UpstreamSpec {
     let [all_desired, all_current] = [json!(desired), json!(current)];
     let mut changed = Map::new();

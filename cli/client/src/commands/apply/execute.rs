@@ -1,4 +1,5 @@
-//! Executes a plan step by step. Completed steps stay in force if a later one fails; the next run plans the rest.
+//! Sends the API requests that `roadstead apply` has planned, step by step. If a step fails, the completed steps are
+//! not undone, and the next run plans what is left.
 
 use std::collections::HashMap;
 
@@ -11,18 +12,19 @@ use roadstead_proto::configuration::secret::Secret;
 
 use super::file::{Desired, Password, Upstream};
 use super::server_state::ServerState;
-use super::steps::{Action, Plan, Ref, Step};
+use super::steps::{Action, Plan, Step};
 use crate::find::Named as _;
 
-/// Numbers that the server assigned, completed as steps create objects.
+/// The IDs that the server assigned to objects. Steps that create an object add its ID. New registries and upstreams
+/// are keyed by their index in the file.
 struct Numbers {
     registries: HashMap<usize, u64>,
     upstreams: HashMap<usize, u64>,
-    /// Keyed by registry and upstream.
+    /// The ID of each link between a registry and an upstream, by registry ID and upstream ID.
     links: HashMap<(u64, u64), u64>,
 }
 
-/// Executes all steps and calls `done` for each.
+/// Executes the steps of the plan in order, and calls `done` after each one.
 pub(crate) async fn execute(
     api: &Api,
     desired: &Desired,
@@ -60,8 +62,9 @@ async fn execute_step(api: &Api, desired: &Desired, step: &Step, numbers: &mut N
         }
         Action::CreateUpstream { index, registry } => {
             let desired = &desired.upstreams[*index];
-            let registry = numbers.registry(*registry);
-            // One request: between two, clients could pull images that the rules deny.
+            let registry = registry.id(&numbers.registries);
+            // The upstream is created together with its allow and deny rules. With two requests, clients could pull
+            // denied images before the rules are set.
             let mut fields = desired.settings.clone();
             fields.common.name = Some(desired.name.clone());
             fields.common.connection = credentials(desired);
@@ -77,12 +80,13 @@ async fn execute_step(api: &Api, desired: &Desired, step: &Step, numbers: &mut N
                 let url = fields.common.connection.url.take();
                 fields.common.connection = ConnectionFields { url, ..credentials(&desired.upstreams[*index]) };
             }
-            // One request: the new address must never be used with the old rules.
+            // All fields are sent in one request, so that the upstream's new URL is never used with its old allow and
+            // deny rules.
             api.call(action, v1::UPDATE_UPSTREAM.id(*id).fields(&fields)).await?;
         }
         Action::Link { registry, upstream, open_shared_upstreams } => {
-            let registry_id = numbers.registry(*registry);
-            let upstream_id = numbers.upstream(*upstream);
+            let registry_id = registry.id(&numbers.registries);
+            let upstream_id = upstream.id(&numbers.upstreams);
             let common = LinkFields { registry_id, upstream_id };
             let open_shared_upstreams = open_shared_upstreams.then_some(true);
             let fields = SharedLinkFields { common, open_shared_upstreams };
@@ -90,8 +94,8 @@ async fn execute_step(api: &Api, desired: &Desired, step: &Step, numbers: &mut N
             numbers.links.insert((registry_id, upstream_id), link.id);
         }
         Action::Move { registry, upstream, position } => {
-            let registry = numbers.registry(*registry);
-            let upstream = numbers.upstream(*upstream);
+            let registry = registry.id(&numbers.registries);
+            let upstream = upstream.id(&numbers.upstreams);
             let link = numbers.links.get(&(registry, upstream)).copied().unwrap_or_default();
             let fields = LinkPosition { position: i64::try_from(*position).unwrap_or(i64::MAX) };
             api.call(action, v4::MOVE_LINK.id(link).fields(&fields)).await?;
@@ -117,7 +121,8 @@ async fn set_further_fields(
     Ok(())
 }
 
-/// Deletes an object. A missing one counts as deleted: a registry takes its own upstreams with it.
+/// Deletes an object. A 404 counts as success, because deleting a registry also deletes the upstreams that only this
+/// registry uses.
 async fn delete(api: &Api, action: &str, request: Request<()>) -> Result<(), ApiError> {
     match api.call(action, request).await {
         Err(error) if !error.is_not_found() => Err(error),
@@ -125,7 +130,7 @@ async fn delete(api: &Api, action: &str, request: Request<()>) -> Result<(), Api
     }
 }
 
-/// The credentials of an upstream. Two empty strings mean anonymous access.
+/// The user name and password to send in a request for this upstream. Two empty strings mean anonymous access.
 fn credentials(upstream: &Upstream) -> ConnectionFields {
     let password = match (&upstream.username, &upstream.password) {
         (Some(_), Password::Known(password)) => password.clone(),
@@ -133,21 +138,4 @@ fn credentials(upstream: &Upstream) -> ConnectionFields {
         _ => return ConnectionFields::default(),
     };
     ConnectionFields { url: None, username: upstream.username.clone(), password: Some(password) }
-}
-
-impl Numbers {
-    /// Number of a registry. The plan creates every object before it is used.
-    fn registry(&self, object: Ref) -> u64 {
-        match object {
-            Ref::Known(id) => id,
-            Ref::New(index) => self.registries.get(&index).copied().unwrap_or_default(),
-        }
-    }
-
-    fn upstream(&self, object: Ref) -> u64 {
-        match object {
-            Ref::Known(id) => id,
-            Ref::New(index) => self.upstreams.get(&index).copied().unwrap_or_default(),
-        }
-    }
 }

@@ -1,4 +1,4 @@
-//! The declaration file: `[[registry]]` and `[[upstream]]` tables, and nothing else.
+//! Parses the TOML file of `roadstead apply`, which contains only `[[registry]]` and `[[upstream]]` tables.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -12,10 +12,10 @@ use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::UpstreamUrl;
 use serde::Deserialize;
 
-use crate::error::PlanError;
+use crate::error::InputError;
 use crate::password::{PasswordError, PasswordFlags};
 
-/// Group of tables that name none.
+/// The group (tenant) that owns a `[[registry]]` or `[[upstream]]` whose table has no `group` key.
 const GROUP: &str = "default";
 
 #[derive(Debug, Deserialize)]
@@ -27,7 +27,8 @@ struct File {
     upstreams: Vec<UpstreamTable>,
 }
 
-/// The keys of [`RegistrySpec`] are listed, because serde reports no unknown key, and no line, with `flatten`.
+/// One `[[registry]]` table. It repeats the fields of [`RegistrySpec`] instead of using `#[serde(flatten)]`, with which
+/// serde reports neither unknown keys nor line numbers.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RegistryTable {
@@ -42,25 +43,26 @@ struct RegistryTable {
     upstreams: Option<Vec<UpstreamEntry>>,
 }
 
-/// An upstream in the list of a registry.
+/// One item of the `upstreams` list in a `[[registry]]` table: a name, or a group and a name.
 #[derive(Debug, Deserialize)]
 #[serde(untagged, expecting = "expected the name of an upstream, or `{ group = \"…\", name = \"…\" }`")]
 enum UpstreamEntry {
-    /// Of the registry's group.
+    /// The name of an upstream in the same group as the registry.
     Name(String),
     OfGroup(UpstreamName),
 }
 
-/// Identifies an upstream.
+/// Identifies an upstream by the group that owns it and by its name in that group.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct UpstreamName {
-    /// Number or path.
+    /// The group that owns the object, as an ID or a path.
     pub(super) group: String,
     pub(super) name: String,
 }
 
-/// The declared state. An omitted setting keeps its value, or takes the server's default when the object is created.
+/// The registries and upstreams that the file declares. A setting that the file omits keeps its value on the server, or
+/// takes the server's default when the object is created.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Desired {
     pub(super) registries: Vec<Registry>,
@@ -69,44 +71,44 @@ pub(crate) struct Desired {
 
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(super) struct Registry {
-    /// Number or path.
+    /// The group that owns the object, as an ID or a path.
     pub(super) group: String,
     pub(super) name: String,
     pub(super) settings: RegistrySpec,
-    /// In lookup order.
+    /// The upstreams in the order in which a pull tries them. `None` leaves the list on the server unchanged.
     pub(super) upstreams: Option<Vec<UpstreamName>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Upstream {
-    /// Number or path.
+    /// The group that owns the object, as an ID or a path.
     pub(super) group: String,
     pub(super) name: String,
     pub(super) url: String,
-    /// Empty: no credentials.
+    /// An empty user name removes the stored credentials.
     pub(super) username: Option<String>,
     pub(super) password: Password,
     /// Where the password comes from, such as `the environment variable HUB_PASSWORD`.
     pub(super) password_source: Option<String>,
-    /// All other settings.
+    /// The upstream's settings other than its name, URL and credentials.
     pub(super) settings: UpstreamSpec,
 }
 
 impl Desired {
-    /// All groups of the file, as written there.
+    /// The `group` value of every registry and upstream in the file, as it is written there: an ID or a path.
     pub(super) fn groups(&self) -> impl Iterator<Item = &str> {
         let registries = self.registries.iter().map(|one| one.group.as_str());
         registries.chain(self.upstreams.iter().map(|one| one.group.as_str()))
     }
 }
 
-/// Password of an upstream. A missing one is an error only if it has to be sent.
+/// The password of an upstream. An unreadable password is an error only if the plan has to send it to the server.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(super) enum Password {
-    /// The file names no password.
+    /// The upstream's table has neither `password_file` nor `password_env`.
     #[default]
     Unnamed,
-    /// The named password cannot be read, for this reason.
+    /// The file or variable that should hold the password cannot be read. The string is the reason.
     Missing(String),
     Known(Secret),
 }
@@ -115,12 +117,11 @@ pub(super) enum Password {
 pub(crate) enum DeclarationError {
     #[error("cannot read {}", path.display())]
     Read { path: PathBuf, source: std::io::Error },
-    /// The content is invalid.
     #[error("{}: {reason}", path.display())]
     Content { path: PathBuf, reason: String },
 }
 
-impl From<DeclarationError> for PlanError {
+impl From<DeclarationError> for InputError {
     fn from(error: DeclarationError) -> Self {
         Self::Command(error.into())
     }
@@ -135,7 +136,7 @@ pub(crate) fn read(path: &Path, variable: &impl Fn(&str) -> Option<OsString>) ->
 
 pub(super) fn parse(text: &str, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Desired, String> {
     let file: File = toml::from_str(text).map_err(|error| {
-        // The line number only: the line may contain a misplaced password.
+        // The error has the line number but not the text of the line, which may contain a misplaced password.
         let line = error.span().map_or(1, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);
         format!("line {line}: {}", shown(error.message()))
     })?;

@@ -1,5 +1,5 @@
-//! `roadstead apply`: compares the registries and upstreams of a file with those of the server, plans the steps that remove the
-//! difference, and executes them.
+//! `roadstead apply`: compares the registries and upstreams of a file with those of the server, plans the steps that
+//! remove the difference, and executes them.
 
 mod diff;
 mod execute;
@@ -18,11 +18,10 @@ use roadstead_cli_common::exit::progress;
 use serde_json::json;
 
 use self::execute::execute;
-use self::file::Desired;
-use self::plan::{Permission, plan as compare};
+use self::plan::{Permission, plan};
 use self::server_state::ServerState;
 use self::steps::Plan;
-use crate::error::{ClientError, PlanError};
+use crate::error::{ClientError, InputError};
 use crate::output::CommandOutput;
 
 pub(crate) const LONG_ABOUT: &str = "\
@@ -69,39 +68,30 @@ pub struct Flags {
     open_shared_upstreams: bool,
 }
 
-/// Desired state, and the changes that `apply` may make.
-#[derive(Debug)]
-pub(crate) struct Task {
-    desired: Desired,
-    permission: Permission,
-    dry_run: bool,
-    yes: bool,
-}
-
-/// Reads the file and the passwords that it names.
-pub fn plan(flags: Flags, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Task, PlanError> {
+pub async fn run(
+    api: &Api,
+    flags: Flags,
+    variable: &impl Fn(&str) -> Option<OsString>,
+    say: impl Fn(CommandOutput),
+) -> Result<(), ClientError> {
     let Flags { file, dry_run, prune, yes, rotate_passwords, open_shared_upstreams } = flags;
-    let desired = file::read(&file, variable)?;
-    Ok(Task { desired, permission: Permission { prune, rotate_passwords, open_shared_upstreams }, dry_run, yes })
-}
-
-pub async fn run(api: &Api, task: &Task, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
+    let desired = file::read(&file, variable).map_err(InputError::from)?;
     let actual = ServerState::fetch(api).await?;
-    let plan = compare(&task.desired, &actual, task.permission)?;
+    let plan = plan(&desired, &actual, Permission { prune, rotate_passwords, open_shared_upstreams })?;
     if plan.is_empty() {
         say(CommandOutput::new("Nothing to do.\n", json!({"changes": [], "applied": true})));
         return Ok(());
     }
-    if task.dry_run {
+    if dry_run {
         say(answer(&plan, false, "Nothing was changed: --dry-run.\n"));
         return Ok(());
     }
-    if plan.deletions() > 0 && !task.yes {
+    if plan.deletions() > 0 && !yes {
         say(answer(&plan, false, ""));
         return Err(ClientError::Unconfirmed(plan.deletions()));
     }
     let mut done = 0;
-    let carried = execute(api, &task.desired, &actual, &plan, |step| done = step).await;
+    let carried = execute(api, &desired, &actual, &plan, |step| done = step).await;
     if let Err(error) = carried {
         let left = plan.lines_after(done).collect::<Vec<_>>().join("\n");
         progress(format_args!(

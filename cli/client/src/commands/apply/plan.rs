@@ -1,7 +1,7 @@
-//! Computes the steps that turn the current state into the declared one.
+//! Computes the steps that make the server's registries and upstreams match the file of `roadstead apply`.
 //!
-//! Steps that add come before steps that remove, so that an upstream that moves between registries always belongs to
-//! one: deleting a registry deletes the upstreams that no other registry uses.
+//! Steps that add come before steps that remove. Deleting a registry also deletes the upstreams that only this registry
+//! uses, so an upstream that moves to another registry must be added there first.
 
 use roadstead_api::{AuthMethod, FullRegistryFields, FullUpstream, RegistryFields};
 use roadstead_cli_common::text_forms::shown;
@@ -18,27 +18,27 @@ use crate::find::Named as _;
 /// Changes that the plan may contain besides creating and updating.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Permission {
-    /// Delete undeclared objects in the groups that the file names.
+    /// Delete the registries and upstreams that the file does not declare, but only in groups that the file mentions.
     pub(crate) prune: bool,
-    /// Send every password that the file names.
+    /// Send the password of every upstream that has one in the file, even if nothing else about the upstream changes.
     pub(crate) rotate_passwords: bool,
     /// Let clients without a token pull from upstreams of other groups.
     pub(crate) open_shared_upstreams: bool,
 }
 
-/// There is no plan, and nothing was changed.
+/// Why the file cannot be applied. Nothing was changed on the server.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
-    /// The file declares a name twice.
+    /// The file declares two registries, or two upstreams, with the same name in one group.
     #[error("the file declares {0} twice; remove one")]
     Twice(String),
-    /// The name matches two objects on the server.
+    /// Two upstreams on the server have the name that the file uses, so it is unclear which one is meant.
     #[error(
         "{object} is ambiguous, because the upstreams {first} and {second} have this name; rename one with \
          `roadstead upstream update {second} --name NAME`"
     )]
     Ambiguous { object: String, first: u64, second: u64 },
-    /// The token belongs to another group.
+    /// The file names a group that the caller's token may not change.
     #[error(
         "the token belongs to group {own} and cannot change group {group}; set `group = \"{own}\"` in each table of the file, \
          because the default is `default`"
@@ -50,10 +50,12 @@ pub enum PlanError {
              `{{ group = \"GROUP\", name = \"NAME\" }}` for an upstream of another group"
     )]
     Unknown { registry: String, upstream: String },
-    /// No registry of its group lists the new upstream.
+    /// A new upstream is not listed by any registry of its group. `apply` creates an upstream only as part of a
+    /// registry.
     #[error("{0} is new, and no registry of its group lists it; add it to the `upstreams` of one")]
     Unlisted(String),
-    /// A new upstream without an account has the address of another such upstream of its group.
+    /// A new upstream without credentials has the same URL as an existing upstream without credentials in the same
+    /// group.
     #[error(
         "{object} is the same as the existing upstream `{name}`; use that name, or rename it with `roadstead upstream update {id} --name NAME`"
     )]
@@ -105,7 +107,8 @@ struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    /// Checks the groups in advance, because the server would only report that a group does not exist.
+    /// Checks that the caller's API token may change every group that the file mentions. Without this check, the server
+    /// would report a forbidden group as one that does not exist.
     fn check_groups(&self) -> Result<(), PlanError> {
         let Some(own) = self.actual.confined_to else { return Ok(()) };
         match self.desired.groups().find(|name| self.actual.group(name) != Some(own)) {
@@ -225,8 +228,8 @@ impl Planner<'_> {
         is_foreign.then(|| self.actual.object("upstream", &group, name))
     }
 
-    /// The line for an upstream of another group that clients without a token can pull from, once the registry allows anonymous
-    /// pulls and uses it.
+    /// Checks whether a registry that allows anonymous pulls exposes an upstream of another group. If so, returns a
+    /// line for the plan, or an error unless `--open-shared-upstreams` is set.
     fn opened(&self, registry: &file::Registry, upstream: Ref) -> Result<Option<String>, PlanError> {
         let current = self.actual.current_registry(&registry.group, &registry.name);
         let is_open =
@@ -239,7 +242,8 @@ impl Planner<'_> {
         Err(PlanError::OpensSharedUpstream { registry, upstream })
     }
 
-    /// Updates existing upstreams. New ones are created for the registry that lists them.
+    /// Plans the updates of existing upstreams. The creation of a new upstream is planned in `Self::order` instead,
+    /// together with the registry that lists it.
     fn upstreams(&self) -> Result<Vec<Step>, PlanError> {
         let mut steps = Vec::new();
         for (index, desired) in self.desired.upstreams.iter().enumerate() {
@@ -255,8 +259,8 @@ impl Planner<'_> {
         Ok(order_address_changes(steps, &self.actual.upstreams))
     }
 
-    /// Whether to send user name and password. The stored password is not readable; it is assumed to be right if no
-    /// visible field differs.
+    /// Decides whether the update has to send the user name and the password. The server never returns the stored
+    /// password, so it is assumed to be correct unless the user name, the URL or the token host changes.
     fn sign_in(
         &self,
         current: &FullUpstream,
@@ -303,8 +307,11 @@ impl Planner<'_> {
         Ok(true)
     }
 
-    /// Makes the upstream list of a registry match the declared one. An upstream belongs to the group of the registry that creates
-    /// it. So links to new upstreams of other groups, and the moves after them, are left for `later`.
+    /// Plans the steps that make a registry's list of upstreams match the list in the file.
+    ///
+    /// The list may contain a new upstream of another group, which exists only once a registry of that group has been
+    /// processed. In that case, the step that adds it to this registry is appended to `later`, and so are this
+    /// registry's removals and moves.
     fn order(&self, index: usize, created: &mut Vec<usize>, later: &mut Vec<Step>) -> Result<Vec<Step>, PlanError> {
         let registry = &self.desired.registries[index];
         let Some(names) = &registry.upstreams else { return Ok(Vec::new()) };
@@ -351,7 +358,8 @@ impl Planner<'_> {
             }
         }
         let moves = if late.is_empty() { &mut steps } else { later };
-        // If the server refuses a new upstream, the registry still has its former ones.
+        // Upstreams are removed after the new ones are added, so that the registry keeps its old upstreams if the
+        // server refuses a new one.
         moves.extend(unlinks);
         for (index, (upstream, name)) in desired.iter().enumerate() {
             if order[index] == *upstream {
@@ -376,7 +384,8 @@ impl Planner<'_> {
         Ok(Step { action: Action::Link { registry: target, upstream, open_shared_upstreams }, lines })
     }
 
-    /// An upstream without an account at the same address, which the file does not change.
+    /// Finds an upstream on the server that `desired` would duplicate: it has the same group and URL, and no
+    /// credentials. Upstreams that the file declares are not considered.
     fn undeclared_duplicate(&self, desired: &file::Upstream) -> Option<&FullUpstream> {
         let group = self.actual.group(&desired.group)?;
         self.actual.upstreams.iter().find(|other| {
@@ -405,7 +414,7 @@ impl Planner<'_> {
     }
 }
 
-/// Where a password comes from and which address gets it, so that a reviewer of the plan sees both.
+/// Describes where a password is read from and which hosts will receive it, so that a reviewer of the plan sees both.
 fn sent_password(desired: &file::Upstream) -> String {
     let source = desired.password_source.as_deref().unwrap_or_default();
     let also = token_host(desired).map(|host| format!(" and {host}")).unwrap_or_default();

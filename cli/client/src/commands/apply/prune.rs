@@ -1,4 +1,4 @@
-//! The steps of `--prune`.
+//! Plans the deletions of `roadstead apply --prune`.
 
 use roadstead_api::FullUpstream;
 use roadstead_cli_common::text_forms::shown;
@@ -8,11 +8,12 @@ use super::server_state::ServerState;
 use super::steps::{Action, Step};
 use crate::find::Named as _;
 
-/// Deletes undeclared objects in the groups that the file names.
+/// Plans the deletion of the registries and upstreams that the file does not declare. Only groups that the file
+/// mentions are affected.
 pub(super) fn prune(desired: &Desired, actual: &ServerState) -> Vec<Step> {
     let named = |group: u64| desired.groups().any(|other| actual.group(other) == Some(group));
-    // Keeps the upstreams that a registry of the file lists, even if another file declares them, and those of a
-    // registry whose list the file omits.
+    // An upstream without a table in this file is still kept if one of the file's registries lists it, because another
+    // file may declare it. A registry whose table has no `upstreams` key keeps its current upstreams.
     let is_declared = |upstream: &FullUpstream| {
         let is_its = |group: &str, name: &str| name == upstream.name() && actual.group(group) == Some(upstream.group());
         let listed = desired
@@ -25,7 +26,8 @@ pub(super) fn prune(desired: &Desired, actual: &ServerState) -> Vec<Step> {
             current
                 .is_some_and(|current| current.registry_upstreams.iter().any(|link| link.upstream_id == upstream.id()))
         });
-        // Their files may not declare it, because it belongs to another group.
+        // An upstream is also kept if it is shared with a registry whose group this file does not mention. That group
+        // does not own the upstream, so it cannot prevent the deletion by declaring the upstream in its own file.
         let is_used_elsewhere = upstream.registry_upstreams.iter().any(|position| {
             let registry = actual.registries.iter().find(|registry| registry.id() == position.registry_id);
             registry.is_none_or(|registry| !named(registry.group()))
@@ -42,7 +44,8 @@ pub(super) fn prune(desired: &Desired, actual: &ServerState) -> Vec<Step> {
     });
     for registry in surplus {
         let object = actual.object("registry", &registry.group().to_string(), registry.name());
-        // Otherwise deleting the registry would delete an upstream that no other registry uses.
+        // Deleting a registry also deletes the upstreams that no other registry uses. The upstreams to keep are
+        // therefore unlinked first.
         for link in &registry.registry_upstreams {
             let kept = actual.upstreams.iter().any(|one| one.id() == link.upstream_id && is_declared(one));
             if kept {

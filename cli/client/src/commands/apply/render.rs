@@ -1,4 +1,4 @@
-//! Renders the current state as a declaration file. Applying that file changes nothing.
+//! Renders the server's registries and upstreams as a file for `roadstead apply`. Applying that file changes nothing.
 
 use std::fmt::Write as _;
 
@@ -17,10 +17,11 @@ const HEAD: &str = "\
 # Passwords are not exported: set password_env or password_file where one must be sent.
 ";
 
-/// Renders everything or one group. Fails if `apply` could not identify the objects by name.
+/// Renders the objects of all groups, or of one group. Fails if two upstreams of a group have the same name, because
+/// `apply` identifies objects by name.
 pub(crate) fn file(actual: &ServerState, group: Option<u64>) -> Result<String, PlanError> {
     let mut text = HEAD.to_owned();
-    // A token sees the upstreams of other groups that its registries use.
+    // The server also lists upstreams that other groups share with the caller's group. These are not exported.
     let of_group = |other: u64| group.or(actual.confined_to).is_none_or(|group| group == other);
     for (at, one) in actual.upstreams.iter().enumerate().filter(|(_, one)| of_group(one.group())) {
         let has_same_name = |other: &&FullUpstream| other.group() == one.group() && other.name() == one.name();
@@ -95,7 +96,7 @@ fn rules(rules: &[Rule]) -> String {
     if lines.is_empty() { "[]".to_owned() } else { format!("[\n{lines}]") }
 }
 
-/// An inline table with the fields that are set. No field of a rule has several lines.
+/// Renders a rule as an inline TOML table. Joining the lines is safe, because no field of a rule contains a line break.
 fn rule(rule: &Rule) -> String {
     let fields = toml::to_string(rule).expect("a rule is a table of texts");
     format!("{{ {} }}", fields.lines().collect::<Vec<_>>().join(", "))

@@ -1,4 +1,4 @@
-//! The current state, as the server reports it.
+//! The objects that currently exist on the server, which `roadstead apply` compares with its file.
 
 use roadstead_api::{FullRegistry, FullUpstream, Group, Role, v1};
 use roadstead_cli_common::api::Api;
@@ -7,10 +7,10 @@ use roadstead_cli_common::text_forms::shown;
 use crate::error::ClientError;
 use crate::find::Named as _;
 
-/// Groups, registries and upstreams that the token may see.
+/// The groups, registries and upstreams on the server that the caller's API token may see.
 #[derive(Debug, Default)]
 pub(crate) struct ServerState {
-    /// The only group that the token may change; `None` if it may change all of them.
+    /// The ID of the only group that the caller's API token may change. `None` if the token may change all groups.
     pub(super) confined_to: Option<u64>,
     pub(super) groups: Vec<Group>,
     pub(super) registries: Vec<FullRegistry>,
@@ -31,9 +31,9 @@ impl ServerState {
         })
     }
 
-    /// Number of a group that is given by number or path; `None` if it does not exist yet.
+    /// Returns the ID of a group, given as an ID or as a path such as `team-a`. `None` if no group has that path yet.
     pub fn group(&self, name: &str) -> Option<u64> {
-        // Like the API, treats digits as a number.
+        // A name that consists of digits is an ID, as it is in the management API.
         if let Ok(number) = name.parse() {
             return Some(number);
         }
@@ -44,7 +44,7 @@ impl ServerState {
         self.groups.iter().any(|group| group.id == id)
     }
 
-    /// Normalizes a group that is given by number or path.
+    /// Returns the path of a group that is given by ID or path, so that both forms can be compared.
     pub(super) fn normalized(&self, group: &str) -> String {
         self.group(group).map_or_else(|| group.to_owned(), |group| self.path(group))
     }

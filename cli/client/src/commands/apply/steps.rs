@@ -1,29 +1,44 @@
-//! The steps of a plan and their descriptions.
+//! The changes that `roadstead apply` plans to make on the server, each with the lines that describe it to the user.
 
+use std::collections::HashMap;
 use std::fmt;
 
 use roadstead_api::{FullRegistryFields, FullUpstream, RegistryFields, UpstreamSpec};
 
-/// An existing object, or the index in the file of one that an earlier step creates.
+/// Refers to a registry or an upstream: by its ID if it exists, or by its index in the file if an earlier step creates
+/// it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Ref {
     Known(u64),
     New(usize),
 }
 
+impl Ref {
+    /// The ID of the object. `created` has the IDs of new objects by their index in the file. The plan creates every
+    /// object before a step refers to it.
+    pub(super) fn id(self, created: &HashMap<usize, u64>) -> u64 {
+        match self {
+            Self::Known(id) => id,
+            Self::New(index) => created.get(&index).copied().unwrap_or_default(),
+        }
+    }
+}
+
 #[derive(Debug, PartialEq)]
 pub(super) enum Action {
-    /// Creates the registry at this index of the file.
+    /// Creates a registry. `index` is its position among the `[[registry]]` tables of the file.
     CreateRegistry {
         index: usize,
     },
-    /// Empty fields are not sent.
+    /// Updates a registry with up to two requests. `fields` goes to the GitLab-compatible API (`/api/v4`), and
+    /// `further` has the settings that only `/api/v1` knows. A request without any field is skipped.
     UpdateRegistry {
         id: u64,
         fields: RegistryFields,
         further: FullRegistryFields,
     },
-    /// Creates the upstream at this index of the file, as the last one of a registry.
+    /// Creates an upstream and appends it to the upstream list of `registry`. `index` is its position among the
+    /// `[[upstream]]` tables of the file.
     CreateUpstream {
         index: usize,
         registry: Ref,
@@ -31,16 +46,16 @@ pub(super) enum Action {
     UpdateUpstream {
         id: u64,
         fields: Box<UpstreamSpec>,
-        /// Also sends the credentials of the upstream at this index of the file.
+        /// If set, the update also sends a user name and password: those of the `[[upstream]]` table with this index.
         credentials_of: Option<usize>,
     },
     Link {
         registry: Ref,
         upstream: Ref,
-        /// Whether clients without a token may pull from it, although it belongs to another group.
+        /// Confirms that anonymous clients of the registry may pull from this upstream, which belongs to another group.
         open_shared_upstreams: bool,
     },
-    /// Positions start at 1.
+    /// Moves an upstream to a position in the lookup order of a registry. Positions start at 1.
     Move {
         registry: Ref,
         upstream: Ref,
@@ -57,14 +72,14 @@ pub(super) enum Action {
     },
 }
 
-/// An action and its description.
+/// One change on the server, and the lines that describe it in the printed plan.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Step {
     pub(super) action: Action,
     pub(super) lines: Vec<String>,
 }
 
-/// Steps in the order of execution.
+/// The changes that `roadstead apply` will make, in the order of execution.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Plan(pub(super) Vec<Step>);
 
@@ -87,12 +102,12 @@ impl Plan {
         self.0.len()
     }
 
-    /// One line for each step.
+    /// The lines that describe all steps, in order.
     pub fn lines(&self) -> impl Iterator<Item = &str> {
         self.lines_after(0)
     }
 
-    /// The lines without the first `done` steps.
+    /// The lines that describe the remaining steps, after the first `done` steps have been executed.
     pub(crate) fn lines_after(&self, done: usize) -> impl Iterator<Item = &str> {
         self.0.iter().skip(done).flat_map(|step| step.lines.iter().map(String::as_str))
     }
@@ -104,10 +119,10 @@ impl fmt::Display for Plan {
     }
 }
 
-/// Orders updates so that an upstream gives up an address before another one takes it: the server rejects two upstreams
-/// with one address. In a cycle no order works, and the server reports it.
+/// Orders updates so that an upstream gives up its URL before another upstream takes it, because the server rejects two
+/// upstreams with the same URL. If upstreams swap their URLs, no order works, and the server reports the conflict.
 pub(super) fn order_address_changes(steps: Vec<Step>, current: &[FullUpstream]) -> Vec<Step> {
-    /// The upstream whose address changes, and its new address.
+    /// If the step sets the URL of an upstream, returns the upstream's ID and the new URL.
     fn moves(step: &Step) -> Option<(u64, &str)> {
         let Action::UpdateUpstream { id, fields, .. } = &step.action else { return None };
         Some((*id, fields.common.connection.url.as_deref()?))

@@ -1,15 +1,8 @@
-//! `roadstead cache list` and `roadstead cache delete`.
+//! `roadstead cache list`: lists the cached tags, manifests and blobs of upstreams.
 
-use std::collections::BTreeSet;
-
-use roadstead_api::entry_id::{entry_id, entry_of_id};
-use roadstead_api::{CacheEntry, CacheEntryQuery, ExplanationQuery, FullRegistry, FullUpstream, v1, v4};
-use roadstead_cli_common::api::{Api, ApiError};
-use roadstead_cli_common::exit::progress;
+use roadstead_api::{CacheEntry, CacheEntryQuery, FullUpstream, v1, v4};
+use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::UNKNOWN;
-use roadstead_proto::cache::entry::EntryRef;
-use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::image::reference::{ImageReference, without_registry};
 use serde_json::json;
 
@@ -55,7 +48,7 @@ const COLUMNS: [Column<ListedEntry>; 6] = [
     }),
     ("KIND", |listed| cell(parts(&listed.entry).1.trim_end_matches('s'))),
     ("SIZE", |listed| match listed.entry.size {
-        // A tag outlasts the eviction of its manifest.
+        // The entry of a tag remains after its manifest is evicted, and then has the size 0.
         0 if listed.entry.relative_path.contains("/manifests/") => "not stored".to_owned(),
         bytes => size(bytes),
     }),
@@ -63,16 +56,11 @@ const COLUMNS: [Column<ListedEntry>; 6] = [
     ("PULLED", |listed| time_or(listed.entry.downloaded_at.as_ref(), UNKNOWN)),
 ];
 
-/// The repository, `manifests` or `blobs`, and the tag or digest.
+/// Splits the path of an entry into the repository, `manifests` or `blobs`, and the tag or digest.
 fn parts(entry: &CacheEntry) -> (&str, &str, &str) {
     let (rest, reference) = entry.relative_path.rsplit_once('/').unwrap_or_default();
     let (repository, kind) = rest.rsplit_once('/').unwrap_or_default();
     (repository, kind, reference)
-}
-
-async fn registry_id(api: &Api, name: Option<String>) -> Result<Option<u64>, ClientError> {
-    let Some(name) = name else { return Ok(None) };
-    Ok(Some(find::find::<FullRegistry>(api, &name).await?.id()))
 }
 
 pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result<CommandOutput, ClientError> {
@@ -89,22 +77,21 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result<CommandOutput, C
         search.as_deref().and_then(|search| image_names.parse(search)).filter(|image| image.registry.is_some());
     let below_prefix = prefixed.clone().map(|image| ImageReference { registry: None, ..image }.to_string());
     let search = below_prefix.as_deref().or(search.as_deref()).map(|search| api.without_own_host(search));
-    if let Some(registry) = registry_id(api, registry).await?.or_else(|| Some(prefixed?.registry?.0)) {
+    if let Some(registry) = find::registry_id(api, registry).await?.or_else(|| Some(prefixed?.registry?.0)) {
         upstreams.retain(|upstream| upstream.registry_upstreams.iter().any(|link| link.registry_id == registry));
     }
     let search = search.map(path_part);
     let layers = layers || search.as_ref().is_some_and(|search| search.contains(':') || search.contains("/blobs/"));
     let names = Names::of_groups(api).await?.with_upstreams(api).await?;
-    let find = async |reserved: bool, most: usize| -> Result<Vec<ListedEntry>, ClientError> {
-        let search = search.clone().or_else(|| (!layers).then(|| "/manifests/".to_owned()));
-        let query = CacheEntryQuery { search, reserved: reserved.then_some(true) };
+    let find = async |query: &CacheEntryQuery, most: usize| -> Result<Vec<ListedEntry>, ClientError> {
         let mut all = Vec::new();
         for one in &upstreams {
             let action = format!("list the cache entries of `{}`", names.upstream(one.id()));
             let mut entries = Vec::new();
             for number in 1.. {
-                let page = match api.page(number, &action, v4::LIST_CACHE_ENTRIES.id(one.id()).fields(&query)).await {
-                    // Only its owner sees what is cached of a shared upstream.
+                let page = match api.page(number, &action, v4::LIST_CACHE_ENTRIES.id(one.id()).fields(query)).await {
+                    // The server answers 404 for the cache of an upstream that another group owns. Such an upstream is
+                    // skipped, unless the user asked for it on the command line.
                     Err(error) if error.is_not_found() && upstream.is_none() => break,
                     page => page?,
                 };
@@ -120,7 +107,9 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result<CommandOutput, C
         Ok(all)
     };
     let most = usize::try_from(limit).unwrap_or(usize::MAX);
-    let entries = find(reserved, most).await?;
+    let in_path = search.clone().or_else(|| (!layers).then(|| "/manifests/".to_owned()));
+    let query = CacheEntryQuery { search: in_path, reserved: reserved.then_some(true) };
+    let entries = find(&query, most).await?;
     let mut text = match (entries.is_empty(), reserved) {
         (false, _) => rows(&COLUMNS[usize::from(upstream.is_some())..], &entries),
         (true, true) => "No tag is reserved.\n".to_owned(),
@@ -131,7 +120,8 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result<CommandOutput, C
         let which = if reserved { "first" } else { "newest" };
         text += &format!("\nThe list has the {which} {limit} entries; --limit shows more.\n");
     }
-    if !reserved && let Some(ListedEntry { upstream, entry }) = find(true, 1).await?.first() {
+    let reserved_tags = CacheEntryQuery { reserved: Some(true), ..query };
+    if !reserved && let Some(ListedEntry { upstream, entry }) = find(&reserved_tags, 1).await?.first() {
         let tag = cell(entry.relative_path.replace("/manifests/", ":"));
         text += &format!(
             "\nTags that `{}` delivered before are reserved for it, such as {tag}; --reserved lists them.\n",
@@ -144,7 +134,8 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result<CommandOutput, C
     Ok(CommandOutput::new(text, entries.iter().map(|listed| json!(listed.entry)).collect()))
 }
 
-/// The part of an entry's path that a search for an image means. Any other text is searched as it is.
+/// Converts an image name into the substring to search for in the paths of entries: `alpine:3.20` becomes
+/// `alpine/manifests/3.20`. Other text is searched for as it is.
 fn path_part(search: &str) -> String {
     let is_part = ["sha256:", "sha512:", "/blobs/", "/manifests/"];
     let is_part = is_part.iter().any(|part| search.contains(part)) && !search.contains('@');
@@ -155,139 +146,6 @@ fn path_part(search: &str) -> String {
         Ok(ImageReference { repository, .. }) if !is_part => repository.to_string(),
         _ => without_registry(search).to_owned(),
     }
-}
-
-pub(crate) async fn delete(
-    api: &Api,
-    images: &[String],
-    registry: Option<String>,
-    say: impl Fn(CommandOutput),
-) -> Result<(), ClientError> {
-    let registry = registry_id(api, registry).await?;
-    let image_names = ImageNames::load(api).await?;
-    let mut deleted = Vec::new();
-    let mut missing = Vec::new();
-    let mut ended = Ok(());
-    for image in images.iter().map(|image| api.without_own_host(image)) {
-        let before = deleted.len();
-        ended = delete_image(api, &image_names, registry, image, &mut deleted).await;
-        if ended.is_err() {
-            break;
-        }
-        if deleted.len() == before {
-            let word = image_names.parse(image).filter(|image| image.namespace.is_none());
-            let hint =
-                word.and_then(|word| word.repository.official()).map(|full| format!(" (that of Docker Hub is {full})"));
-            missing.push(format!("{image}{}", hint.unwrap_or_default()));
-        }
-    }
-    if !deleted.is_empty() {
-        let names = Names::of_groups(api).await?.with_upstreams(api).await?;
-        let line = |EntryRef { upstream, repository, reference }| {
-            let tag = reference.tag().map(|tag| format!(":{tag}")).unwrap_or_default();
-            format!("{repository}{tag} of upstream {}\n", names.upstream(upstream.0))
-        };
-        let lines: BTreeSet<String> = deleted.iter().filter_map(|id| entry_of_id(id)).map(line).collect();
-        let text = format!("{}Deleted cache entries: {}.\n", String::from_iter(lines), deleted.len());
-        say(CommandOutput::new(text, json!({ "deleted": deleted })));
-    }
-    ended?;
-    let note = shared_upstreams::note(api).await?;
-    if !note.is_empty() {
-        progress(format_args!("{}", note.trim()));
-    }
-    let not_cached = if note.is_empty() { ClientError::NotCached } else { ClientError::NotCachedInGroup };
-    if missing.is_empty() { Ok(()) } else { Err(not_cached(missing.join(", "))) }
-}
-
-/// Deletes an entry, or the image that a pull of the name gets from each registry, or from the selected one or that of its prefix. Adds the IDs of the
-/// deleted entries to `deleted`, without those that went with them.
-async fn delete_image(
-    api: &Api,
-    names: &ImageNames<'_>,
-    selected: Option<u64>,
-    name: &str,
-    deleted: &mut Vec<String>,
-) -> Result<(), ClientError> {
-    let action = format!("delete {name}");
-    if entry_of_id(name).is_some() {
-        return delete_entries(api, &action, vec![name.to_owned()], deleted).await;
-    }
-    let image = names.parse(name).ok_or_else(|| ClientError::NoImage(name.to_owned()))?;
-    // All are found first: registries share upstreams, and a deletion can change what the name means.
-    let mut places = BTreeSet::new();
-    let named = [selected, image.registry.map(|id| id.0)];
-    for registry in names.registries.iter().filter(|registry| named.iter().flatten().all(|id| *id == registry.id())) {
-        let query = ExplanationQuery { registry_id: registry.id(), image: image.to_string(), team: None };
-        let explained = match api.call(&action, v1::EXPLAIN.fields(&query)).await {
-            // No upstream of this registry serves the host.
-            Err(ApiError::Refused { .. }) => continue,
-            explained => explained?,
-        };
-        // A rule may replace the repository and the tag.
-        let served = (explained.repository.clone(), explained.reference.clone());
-        places.extend(explained.upstreams.iter().map(|upstream| (UpstreamId(upstream.id), served.clone())));
-    }
-    for (upstream, (repository, reference)) in places {
-        let (Ok(repository), Ok(reference)) = (repository.parse(), reference.parse()) else { continue };
-        let reference = image.reference.is_some().then_some(&reference);
-        let entries = entries(api, &action, upstream, &repository, reference).await?;
-        delete_entries(api, &action, entries, deleted).await?;
-    }
-    Ok(())
-}
-
-/// The IDs of the entries that an image may have at an upstream: one, or all of a repository.
-async fn entries(
-    api: &Api,
-    action: &str,
-    upstream: UpstreamId,
-    repository: &RepositoryName,
-    reference: Option<&Reference>,
-) -> Result<Vec<String>, ClientError> {
-    if let Some(reference) = reference.cloned() {
-        return Ok(vec![entry_id(&EntryRef { upstream, repository: repository.clone(), reference })]);
-    }
-    let mut entries = entries_of(api, action, upstream.0, repository, false).await?;
-    entries.extend(entries_of(api, action, upstream.0, repository, true).await?);
-    Ok(entries)
-}
-
-async fn delete_entries(
-    api: &Api,
-    action: &str,
-    entries: Vec<String>,
-    deleted: &mut Vec<String>,
-) -> Result<(), ClientError> {
-    for entry in entries {
-        match api.call(action, v4::DELETE_CACHE_ENTRY.id(entry.clone())).await {
-            Ok(_) => deleted.push(entry),
-            // It is not cached, went with its image, or belongs to another group.
-            Err(error) if error.is_not_found() => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Ok(())
-}
-
-/// The IDs of all entries of a repository, or of its reserved tags.
-async fn entries_of(
-    api: &Api,
-    action: &str,
-    upstream: u64,
-    repository: &RepositoryName,
-    reserved: bool,
-) -> Result<Vec<String>, ClientError> {
-    let query = CacheEntryQuery { search: Some(format!("/{repository}/")), reserved: Some(reserved) };
-    let found = match api.list(action, v4::LIST_CACHE_ENTRIES.id(upstream).fields(&query)).await {
-        Err(error) if error.is_not_found() => return Ok(Vec::new()),
-        found => found?,
-    };
-    let is_of_image = |entry: &&CacheEntry| {
-        let rest = entry.relative_path.strip_prefix(repository.as_str());
-        rest.is_some_and(|rest| rest.starts_with("/manifests/") || rest.starts_with("/blobs/"))
-    };
-    Ok(found.iter().filter(is_of_image).map(|entry| entry.id.clone()).collect())
 }
 
 #[cfg(test)]

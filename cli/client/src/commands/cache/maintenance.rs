@@ -1,12 +1,12 @@
-//! `roadstead cache gc`, `cache scrub` and `cache unused`: deletes, verifies and lists stored images.
+//! `roadstead cache gc` deletes stored objects that nothing refers to. `roadstead cache scrub` reads all stored objects
+//! to find damaged ones.
 
-use roadstead_api::{DeletedImage, Garbage, GarbageFields, GroupName, Scrub, UnusedQuery, v1};
+use roadstead_api::{Garbage, GarbageFields, Scrub, v1};
 use roadstead_cli_common::api::Api;
 use serde_json::json;
 
 use crate::error::ClientError;
-use crate::names::{NamedColumn, Names};
-use crate::output::{CommandOutput, ProgressLine, cell, rows, size};
+use crate::output::{CommandOutput, ProgressLine, cell, size};
 
 pub(crate) async fn collect_garbage(api: &Api, is_dry_run: bool) -> Result<CommandOutput, ClientError> {
     let mut last = Garbage::default();
@@ -46,20 +46,8 @@ fn deleted(garbage: &Garbage) -> String {
     format!("Deleted {} objects that nothing referred to ({bytes}).\n{waiting}", garbage.unknown_objects)
 }
 
-async fn images(api: &Api, images: &[DeletedImage]) -> Result<String, ClientError> {
-    let columns: [NamedColumn<DeletedImage>; 3] = [
-        ("FREES", |image, _| size(image.bytes)),
-        ("UPSTREAM", |image, names| names.upstream(image.upstream_id)),
-        ("IMAGE", |image, _| cell(&image.image)),
-    ];
-    if images.is_empty() {
-        return Ok(String::new());
-    }
-    let names = Names::of_groups(api).await?.with_upstreams(api).await?;
-    Ok(format!("{}\n", rows(&names.columns(&columns), images)))
-}
-
-/// The server ends the lines early if it stops.
+/// Checks how the progress stream of a long operation ended. A stream that ends incomplete and without an error means
+/// that the server has stopped.
 fn finished(work: &'static str, is_complete: bool, error: Option<&str>) -> Result<(), ClientError> {
     match error {
         Some(error) => Err(ClientError::Interrupted(work, cell(error))),
@@ -95,18 +83,4 @@ pub(crate) async fn scrub(api: &Api, say: impl Fn(CommandOutput)) -> Result<(), 
     ));
     say(CommandOutput::new(text, json!({ "result": last, "damaged": damaged })));
     if found == repaired { Ok(()) } else { Err(ClientError::NotRepaired(found - repaired)) }
-}
-
-pub(crate) async fn unused(api: &Api, days: Option<u16>, group: Option<&str>) -> Result<CommandOutput, ClientError> {
-    let query = UnusedQuery { group_id: group.map(GroupName::from), days: days.map(u64::from) };
-    let unused = api.call("list unused images", v1::SHOW_UNUSED.fields(&query)).await?;
-    let more = if unused.is_complete { "" } else { "at least " };
-    let text = format!(
-        "{}A cleanup with a limit of {} days without use would delete {more}{} entries and free {}.\n",
-        images(api, &unused.images).await?,
-        unused.days,
-        unused.entries,
-        size(unused.bytes),
-    );
-    Ok(CommandOutput::new(text, unused.into_json()))
 }

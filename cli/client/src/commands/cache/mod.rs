@@ -1,20 +1,13 @@
-//! `roadstead cache`.
+//! `roadstead cache`: lists, fills, verifies and deletes cached images.
 
 mod entries;
-mod explain;
-mod image_list;
 mod maintenance;
-mod warm;
 
-use roadstead_api::{
-    ExplanationQuery, GroupName, STORAGE_USES_MAX, Storage, StorageGrouping, StorageQuery, StorageUse, v1,
-};
+use roadstead_api::{GroupName, STORAGE_USES_MAX, Storage, StorageGrouping, StorageQuery, StorageUse, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
 
-use self::image_list::without_pull_command;
 use crate::error::ClientError;
-use crate::find::{ImageNames, Named as _};
 use crate::names::{NamedColumn, Names};
 use crate::output::{CommandOutput, cell, optional, rows, size, time};
 use crate::shared_upstreams;
@@ -32,15 +25,6 @@ pub enum Command {
         #[arg(long, value_name = "GROUP")]
         group: Option<String>,
     },
-    /// Show the images that a cleanup policy would delete
-    Unused {
-        /// Entries that were not used for this number of days [default: as in the cleanup policy of the group, else 30]
-        #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=365))]
-        days: Option<u16>,
-        /// The group, by number or path [default: that of the token]
-        #[arg(long, value_name = "GROUP")]
-        group: Option<String>,
-    },
     /// Delete what nothing refers to
     Gc {
         /// Only show what would be deleted
@@ -51,42 +35,10 @@ pub enum Command {
     Scrub,
     /// Take over an object store that belongs to another cluster, and let its images and backups be deleted
     TakeOver,
-    #[command(flatten)]
-    Image(ImageCommand),
-}
-
-// The subcommands that `cache` and `image` both have.
-#[derive(Debug, clap::Subcommand)]
-pub enum ImageCommand {
-    /// Explain where an image would come from, whether it is fresh, and who may pull it
-    Explain {
-        /// The image as for `docker pull`, such as alpine:3.20, or the whole pull command
-        #[arg(required = true)]
-        image: Vec<String>,
-        /// The registry, by number or name [default: that of the full name, else number 1, or the only one that the token sees]
-        #[arg(long, value_name = "REGISTRY")]
-        registry: Option<String>,
-        /// The team or project whose rules apply, such as shop [default: that of the token]
-        #[arg(long, value_name = "TEAM")]
-        team: Option<String>,
-    },
-    #[command(about = "Download images before a client pulls them", long_about = warm::LONG_ABOUT)]
-    Warm(warm::Flags),
-    /// Delete images from the cache, with the layers that no other image has
-    Delete {
-        /// Images as for `docker pull`, such as alpine:3.20, or alpine for all tags; or IDs of entries, as `cache list --output json` shows them
-        #[arg(required = true, value_name = "IMAGE|ENTRY")]
-        images: Vec<String>,
-        /// Only at the upstreams of this registry, by number or name [default: that of a full name, else all]
-        #[arg(long, value_name = "REGISTRY")]
-        registry: Option<String>,
-    },
 }
 
 pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
     say(match command {
-        Command::Image(ImageCommand::Warm(flags)) => return warm::run(api, flags, say).await,
-        Command::Unused { days, group } => maintenance::unused(api, days, group.as_deref()).await?,
         Command::Gc { dry_run } => maintenance::collect_garbage(api, dry_run).await?,
         Command::Scrub => return maintenance::scrub(api, say).await,
         Command::TakeOver => {
@@ -96,28 +48,17 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
             CommandOutput::new(text.to_owned(), serde_json::json!({}))
         }
         Command::List(flags) => entries::list(api, flags).await?,
-        Command::Image(ImageCommand::Delete { images, registry }) => {
-            return entries::delete(api, without_pull_command(&images), registry, say).await;
-        }
         Command::Du { by, group } => {
             let query = StorageQuery { group_id: group.as_deref().map(GroupName::from), group_by: Some(by) };
             let storage = api.call("show the space in use", v1::SHOW_STORAGE.fields(&query)).await?;
-            let names = Names::of_groups(api).await?.with_registries(api).await?.with_upstreams(api).await?;
+            let names = Names::load(api).await?;
             CommandOutput::new(space(&storage, &names), storage.into_json()).and(&shared_upstreams::note(api).await?)
-        }
-        Command::Image(ImageCommand::Explain { image, registry, team }) => {
-            let (registry, names) = ImageNames::load(api).await?.in_registry(registry, &[image.join(" ")]).await?;
-            let image = &names[0];
-            let query = ExplanationQuery { registry_id: registry.id(), image: image.to_owned(), team };
-            let explanation = api.call(format!("explain {image}"), v1::EXPLAIN.fields(&query)).await?;
-            let names = Names::of_groups(api).await?.with_registries(api).await?.with_upstreams(api).await?;
-            CommandOutput::new(explain::text(&explanation, &names), explanation.into_json())
         }
     });
     Ok(())
 }
 
-/// The space in use as a table, with the totals that an admin sees.
+/// Renders the storage use as a table, followed by the totals if the server reports them (only to admins).
 fn space(storage: &Storage, names: &Names) -> String {
     let columns: [NamedColumn<StorageUse>; 6] = [
         ("SIZE", |usage, _| size(usage.bytes)),

@@ -1,6 +1,6 @@
-//! `roadstead doctor`.
+//! `roadstead doctor`: checks a server, and whether the container clients of this machine pull through it.
 
-mod namespaces;
+mod mirror_hosts;
 mod pull;
 
 use std::ffi::OsString;
@@ -19,11 +19,12 @@ use roadstead_proto::text::shell_word;
 use roadstead_proto::time::Timestamp;
 use serde_json::json;
 
+use self::Outcome::{Failed, Info, Passed};
 use crate::error::ClientError;
 use crate::find::{Named as _, registry};
 use crate::names::{self, Names};
 use crate::output::{CommandOutput, cell, time};
-use crate::runtimes::{Address, ConfigurationSnippet, HUB, Machine, MirrorState, Runtime, containerd};
+use crate::runtimes::{Address, ConfigurationSnippet, HUB, Machine, MirrorPath, MirrorState, Runtime, containerd};
 use crate::upstream_failure;
 
 pub(crate) const LONG_ABOUT: &str = "\
@@ -48,117 +49,121 @@ pub struct Flags {
     with: Option<Runtime>,
 }
 
-/// A certificate or token that expires earlier should have been replaced.
+/// A certificate or token with fewer days left fails the check.
 const DAYS_LEFT_MIN: i64 = 14;
-/// Most certificates and tokens that are reported.
+/// Maximum number of expiring certificates and tokens that `doctor` reports.
 const EXPIRIES_MAX: usize = 100;
 
-/// Replaces `/etc` in tests.
+/// Environment variable with which tests name a directory to read instead of `/etc`.
 const ETC_VARIABLE: &str = "ROADSTEAD_DOCTOR_ETC";
 
-#[derive(Debug)]
-pub(crate) struct Task {
-    registry: Option<String>,
-    pull: Option<String>,
-    with: Option<Runtime>,
-    machine: Machine,
-}
-
-pub fn plan(flags: Flags, variable: &impl Fn(&str) -> Option<OsString>) -> Task {
+fn this_machine(variable: &impl Fn(&str) -> Option<OsString>) -> Machine {
     let search = variable("PATH").map(|paths| std::env::split_paths(&paths).collect()).unwrap_or_default();
     let etc = variable(ETC_VARIABLE).map_or_else(|| PathBuf::from("/etc"), PathBuf::from);
     let registries_conf = variable("CONTAINERS_REGISTRIES_CONF").filter(|path| !path.is_empty()).map(PathBuf::from);
-    let machine = Machine { etc, home: variable("HOME").map(PathBuf::from), registries_conf, search };
-    Task { registry: flags.registry, pull: flags.pull, with: flags.with, machine }
+    Machine { etc, home: variable("HOME").map(PathBuf::from), registries_conf, search }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Passed,
+    Failed,
+    /// Neither passed nor failed: the check's line of output is for information only.
+    Info,
 }
 
 /// Result of one check.
 #[derive(Debug)]
 struct Check {
     what: String,
-    /// `None`: information without a verdict.
-    well: Option<bool>,
+    outcome: Outcome,
     says: String,
     paste: Option<ConfigurationSnippet>,
 }
 
 impl Check {
-    fn new(what: impl Into<String>, well: impl Into<Option<bool>>, says: impl Into<String>) -> Self {
-        Self { what: what.into(), well: well.into(), says: says.into(), paste: None }
+    fn new(what: impl Into<String>, outcome: Outcome, says: impl Into<String>) -> Self {
+        Self { what: what.into(), outcome, says: says.into(), paste: None }
     }
 
     fn failed(what: impl Into<String>, error: &(dyn std::error::Error + 'static)) -> Self {
-        Self::new(what, false, sentence(error))
+        Self::new(what, Failed, sentence(error))
     }
 }
 
-pub async fn run(api: &Api, task: &Task, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
-    let (mut checks, registry, names) = server(api, task.registry.as_deref()).await;
-    // If the registry is unknown, the snippets are for the one that the first start creates.
+pub async fn run(
+    api: &Api,
+    flags: Flags,
+    variable: &impl Fn(&str) -> Option<OsString>,
+    say: impl Fn(CommandOutput),
+) -> Result<(), ClientError> {
+    let machine = this_machine(variable);
+    let (mut checks, registry, names) = server(api, flags.registry.as_deref()).await;
+    // The suggested client configuration needs a registry. If the lookup of the registry failed, the ID from
+    // `--registry` is used, or else ID 1, which the server creates on its first start.
     let address = match &registry {
         Some(registry) => Address::of_registry(api.address(), registry),
-        None => Address::of(api.address(), task.registry.as_ref().and_then(|text| text.parse().ok()).unwrap_or(1)),
+        None => Address::of(api.address(), flags.registry.as_ref().and_then(|text| text.parse().ok()).unwrap_or(1)),
     };
     let installed: Vec<(Runtime, PathBuf, io::Result<MirrorState>)> = Runtime::ALL
         .into_iter()
-        .filter_map(|one| Some((one, one.find(&task.machine)?, one.leads(&task.machine, &address))))
+        .filter_map(|one| Some((one, one.find(&machine)?, one.leads(&machine, &address))))
         .collect();
     let mut upstreams = Vec::new();
     if let Some(registry) = &registry {
-        upstreams = namespaces::upstreams(api, registry).await;
-        checks.extend(namespaces::patterns(&upstreams));
+        upstreams = mirror_hosts::upstreams(api, registry).await;
+        checks.extend(mirror_hosts::patterns(&upstreams));
         let implies_hub = UpstreamSettings::implies_hub(upstreams.iter());
-        checks.extend(namespaces::refused_mirror_requests(api, registry, implies_hub).await);
+        checks.extend(mirror_hosts::refused_mirror_requests(api, registry, implies_hub).await);
     }
     let mirror = registry.as_ref().map(|registry| MirrorCheck::of(registry, &upstreams, &names));
     checks.extend(
         installed.iter().map(|(runtime, program, leads)| client((*runtime, program), leads, &address, mirror.as_ref())),
     );
     if installed.is_empty() {
-        checks.push(Check::new("clients", None, "docker, podman and ctr are not installed"));
+        checks.push(Check::new("clients", Info, "docker, podman and ctr are not installed"));
     }
-    if let Some(name) = &task.pull {
-        let (image, may_be_of_hub) = &namespaces::pulled(api.without_own_host(name), &address, &upstreams)?;
-        let chosen = installed.iter().find(|(one, ..)| task.with.is_none_or(|with| with == *one));
+    if let Some(name) = &flags.pull {
+        let (image, may_be_of_hub) = &mirror_hosts::pulled(api.without_own_host(name), &address, &upstreams)?;
+        let chosen = installed.iter().find(|(one, ..)| flags.with.is_none_or(|with| with == *one));
         checks.push(match chosen {
             Some((runtime, program, leads)) => {
                 let by_hub = leads.as_ref().is_ok_and(|leads| {
-                    let bare = matches!(leads, MirrorState::Here { bare: true, .. });
+                    let MirrorState::Here { path, .. } = leads else { return false };
                     *may_be_of_hub
                         && leads.hub()
                         && mirror
                             .as_ref()
-                            .is_none_or(|mirror| mirror.answers(runtime.names_registry(program), bare, HUB))
+                            .is_none_or(|mirror| mirror.answers(runtime.names_registry(program), *path, HUB))
                 });
-                let words = if by_hub {
-                    runtime.pull_of_hub(&task.machine, image)
-                } else {
-                    runtime.pull_by_prefix(&address, image)
-                };
+                let words =
+                    if by_hub { runtime.pull_of_hub(&machine, image) } else { runtime.pull_by_prefix(&address, image) };
                 pull::pull(api, address.registry, image, &pull::PullingClient { program, words, uses_mirror: by_hub })
                     .await
             }
-            None => Check::new("pull", false, "the selected client is not installed"),
+            None => Check::new("pull", Failed, "the selected client is not installed"),
         });
     }
-    let failed = checks.iter().filter(|check| check.well == Some(false)).count();
-    // In a pipe, each check stays on one line for grep.
+    let failed = checks.iter().filter(|check| check.outcome == Failed).count();
+    // Lines are wrapped only on a terminal. In a pipe, each check stays on one line for grep.
     say(answer(&checks, if io::stdout().is_terminal() { LINE_WIDTH } else { usize::MAX }));
     if failed == 0 { Ok(()) } else { Err(ClientError::FailedChecks(failed)) }
 }
 
-/// Whether the server is ready, which of its dependencies are unavailable, and how long its certificate is valid.
+/// Turns the response to `/readyz` into checks: whether the server is ready, which of its dependencies are unavailable,
+/// and how long its certificate remains valid.
 fn readiness_checks(url: &str, readiness: &Readiness, now: Timestamp) -> Vec<Check> {
     let Readiness { status, text, certificate_expires_at } = readiness;
     if !status.is_success() {
-        return vec![Check::new("server", false, format!("{url} answers {status}: {}", text.trim()))];
+        return vec![Check::new("server", Failed, format!("{url} answers {status}: {}", text.trim()))];
     }
-    let mut checks = vec![Check::new("server", true, format!("{url} is ready"))];
-    // The first line says that it is ready.
-    checks.extend(text.lines().skip(1).map(|problem| Check::new("server", false, problem)));
+    let mut checks = vec![Check::new("server", Passed, format!("{url} is ready"))];
+    // The first line of `/readyz` says that the server is ready. Each further line names a problem.
+    checks.extend(text.lines().skip(1).map(|problem| Check::new("server", Failed, problem)));
     checks.extend(certificate_expires_at.map(|expires_at| {
         let days = now.days_until(expires_at);
-        Check::new("certificate", days >= DAYS_LEFT_MIN, format!("it is valid for {days} days"))
+        let outcome = if days >= DAYS_LEFT_MIN { Passed } else { Failed };
+        Check::new("certificate", outcome, format!("it is valid for {days} days"))
     }));
     checks
 }
@@ -173,7 +178,7 @@ async fn server(api: &Api, name: Option<&str>) -> (Vec<Check>, Option<Received<F
     match api.call("check the token", v1::WHOAMI).await {
         Ok(caller) => {
             let says = format!("`{}` has the role {}", cell(&caller.name), caller.role);
-            checks.push(Check::new("token", true, says));
+            checks.push(Check::new("token", Passed, says));
             if caller.role == Role::Admin {
                 checks.push(backups(api).await);
             }
@@ -183,7 +188,8 @@ async fn server(api: &Api, name: Option<&str>) -> (Vec<Check>, Option<Received<F
             return (checks, None, Names::default());
         }
     }
-    // If these lists cannot be read, the check of the registry fails too.
+    // An error is ignored here. If groups and registries cannot be listed, the registry check below fails too and
+    // reports it.
     let names = async { Names::of_groups(api).await?.with_registries(api).await }.await.unwrap_or_default();
     checks.extend(expiries(api, &names).await);
     match registry(api, name).await {
@@ -195,7 +201,7 @@ async fn server(api: &Api, name: Option<&str>) -> (Vec<Check>, Option<Received<F
                 names.registry(found.id()),
                 if upstreams == 1 { "" } else { "s" }
             );
-            checks.push(Check::new("registry", upstreams > 0, says));
+            checks.push(Check::new("registry", if upstreams > 0 { Passed } else { Failed }, says));
             checks.extend(upstream_checks(api, &found, name.is_none(), &names).await);
             (checks, Some(found), names)
         }
@@ -206,25 +212,26 @@ async fn server(api: &Api, name: Option<&str>) -> (Vec<Check>, Option<Received<F
     }
 }
 
-/// Reports the newest backup in the region of the gateway that answers.
+/// Checks that the metadata has a recent backup. In a cluster with several regions, only the region of the server
+/// process that answers is checked.
 async fn backups(api: &Api) -> Check {
     let region = match api.call("check the backups", v1::SHOW_CLUSTER).await {
         Ok(cluster) => cluster.into_value().regions.into_iter().next().unwrap_or_default(),
         Err(error) => return Check::failed("backup", &error),
     };
     let Some(Backups { newest_at, is_overdue }) = region.backups else {
-        return Check::new("backup", None, "backups are turned off: `backup_interval` is 0s");
+        return Check::new("backup", Info, "backups are turned off: `backup_interval` is 0s");
     };
     let newest = newest_at.as_ref().map(|at| format!("the newest backup of the metadata is of {}", time(at)));
     match (newest, is_overdue) {
-        _ if region.has_other_owner => Check::new("backup", false, "none is written to the store of another cluster"),
-        (Some(newest), false) => Check::new("backup", true, newest),
+        _ if region.has_other_owner => Check::new("backup", Failed, "none is written to the store of another cluster"),
+        (Some(newest), false) => Check::new("backup", Passed, newest),
         (None, false) => {
-            Check::new("backup", None, "there is none yet: the first one is written a minute after the start")
+            Check::new("backup", Info, "there is none yet: the first one is written a minute after the start")
         }
         (newest, true) => {
             let newest = newest.unwrap_or_else(|| "there is no backup of the metadata".to_owned());
-            Check::new("backup", false, format!("{newest}; the logs of the gateways say why no new one is written"))
+            Check::new("backup", Failed, format!("{newest}; the logs of the gateways say why no new one is written"))
         }
     }
 }
@@ -240,12 +247,16 @@ async fn expiries(api: &Api, names: &Names) -> Vec<Check> {
         let when = if *days_left < 0 { "has expired".to_owned() } else { format!("expires in {days_left} days") };
         let remedy = if kind == "token" { "create a new one for its clients, and revoke it" } else { "replace it" };
         let says = format!("the {kind} `{}`{group} {when}: {remedy}", cell(name));
-        Check::new("expiry", (*days_left < DAYS_LEFT_MIN).then_some(false), says)
+        Check::new("expiry", if *days_left < DAYS_LEFT_MIN { Failed } else { Info }, says)
     };
     all.iter().filter(|expiry| expiry.days_left < EXPIRY_WARNING_DAYS).map(check).collect()
 }
 
-/// Reports the upstreams that fail: those of a registry, or `of_all` registries that the token sees. Warns about private ones without `owns`, which may be intended.
+/// Reports the failing upstreams of `registry`, or all that the caller can see if `of_all` is set.
+///
+/// Also warns of dependency confusion: a private upstream is tried before a public one, and has no `owns` patterns to
+/// reserve its image names, so a pull can fall through to a public image. This does not fail the check, because it may
+/// be intended.
 async fn upstream_checks(api: &Api, registry: &FullRegistry, of_all: bool, names: &Names) -> Vec<Check> {
     let all = match api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await {
         Ok(all) => all,
@@ -258,7 +269,7 @@ async fn upstream_checks(api: &Api, registry: &FullRegistry, of_all: bool, names
     let is_checked = |upstream: &&FullUpstream| of_all || links.iter().any(|link| link.upstream_id == upstream.id());
     let failing = all.iter().filter(is_checked).filter_map(|upstream| {
         let says = upstream_failure::sentence(&names::name(&labels, upstream.id()), upstream.failure.as_ref()?);
-        Some(Check::new("upstream", false, says))
+        Some(Check::new("upstream", Failed, says))
     });
     let ordered = upstreams.filter_map(|upstream @ FullUpstream { common, owns, host_only, .. }| {
         let has_credentials = upstream.account().is_some();
@@ -266,18 +277,21 @@ async fn upstream_checks(api: &Api, registry: &FullRegistry, of_all: bool, names
         let url = common.url.parse().ok()?;
         Some(OrderedUpstream { name: &common.name, url, has_credentials, owns_names, is_hardened: upstream.hardened })
     });
-    let check = |warning| Check::new("order", None, format!("warning: {warning}"));
+    let check = |warning| Check::new("order", Info, format!("warning: {warning}"));
     failing.chain(dependency_confusion::warnings(ordered).into_iter().map(check)).collect()
 }
 
-/// What a registry serves as a mirror.
+/// Describes for which public registries a virtual registry can act as a mirror.
 struct MirrorCheck {
     registry: String,
-    /// Registries whose images it serves.
+    /// Hosts of the registries that it mirrors, such as `docker.io`.
     names: Vec<String>,
-    /// Whether it has a single upstream, which serves Docker Hub to clients that use the registry prefix.
+    /// Whether the registry has a single upstream, and that upstream is not declared as a mirror of any host. Mirror
+    /// requests for Docker Hub are then sent to that upstream, provided that the client's mirror URL includes the
+    /// registry's path prefix.
     implies_hub: bool,
-    /// Whether it also serves requests without a registry prefix.
+    /// Whether this registry is the server's default (the `mirror_registry` setting). The default serves the requests
+    /// whose path names no virtual registry.
     is_default: bool,
     needs_token: bool,
 }
@@ -293,15 +307,18 @@ impl MirrorCheck {
         }
     }
 
-    /// Whether it serves images of the registry `name` to a client, which may send that name.
-    fn answers(&self, sends_name: bool, bare: bool, name: &str) -> bool {
-        let is_implied = name == HUB && self.implies_hub && !bare;
+    /// Whether this registry serves a client's mirror requests for the host `name`, such as `docker.io`. `sends_name`
+    /// is true if the client passes that host in the `?ns=` query parameter.
+    fn answers(&self, sends_name: bool, path: MirrorPath, name: &str) -> bool {
+        let has_prefix = path == MirrorPath::Prefix;
+        let is_implied = name == HUB && self.implies_hub && has_prefix;
         let has_name = is_implied || name == containerd::ANY || self.names.iter().any(|known| known == name);
-        (!bare || self.is_default) && (!sends_name || has_name)
+        (has_prefix || self.is_default) && (!sends_name || has_name)
     }
 }
 
-/// Checks a client of this machine. A client that does not use Roadstead is not a failure: that may be intended.
+/// Checks whether a container client on this machine is configured to pull through Roadstead. If it is not, the check
+/// does not fail, because that may be intended.
 fn client(
     (runtime, program): (Runtime, &Path),
     leads: &io::Result<MirrorState>,
@@ -313,24 +330,24 @@ fn client(
             "it sends no credentials to a mirror, and pulls need a token: use names such as {}/library/alpine after `roadstead login`",
             address.prefix()
         );
-        return Check::new(runtime.name(), None, says);
+        return Check::new(runtime.name(), Info, says);
     }
     match leads {
-        Ok(MirrorState::Here { names, by, bare }) => {
+        Ok(MirrorState::Here { names, by, path }) => {
             let says = format!("it pulls images of {}, by `{by}`, through Roadstead", names.join(", "));
-            let here = Check::new(runtime.name(), true, says);
+            let here = Check::new(runtime.name(), Passed, says);
             let Some(mirror) = mirror else { return here };
             let sends_name = runtime.names_registry(program);
             let missing: Vec<&str> =
-                names.iter().map(String::as_str).filter(|name| !mirror.answers(sends_name, *bare, name)).collect();
+                names.iter().map(String::as_str).filter(|name| !mirror.answers(sends_name, *path, name)).collect();
             let (registry, missing) = match missing.as_slice() {
                 [] => return here,
                 missing => (&mirror.registry, missing.join(", ")),
             };
-            if *bare && !mirror.is_default {
+            if *path == MirrorPath::Root && !mirror.is_default {
                 let says =
                     format!("its `{by}` uses the registry of `serve --mirror-registry`, which is not `{registry}`");
-                return Check::new(runtime.name(), None, says);
+                return Check::new(runtime.name(), Info, says);
             }
             let says = format!(
                 "its `{by}` sends pulls of {missing} to Roadstead, but registry `{registry}` has no such upstream, so the client \
@@ -338,16 +355,17 @@ fn client(
                  with `roadstead upstream update NAME --stands-for REGISTRY`",
                 shell_word(registry)
             );
-            Check::new(runtime.name(), false, says)
+            Check::new(runtime.name(), Failed, says)
         }
         Ok(MirrorState::Elsewhere(why)) => {
             let paste = Some(runtime.paste(address, Some(program)));
-            Check { paste, ..Check::new(runtime.name(), None, format!("it does not pull through Roadstead: {why}")) }
+            Check { paste, ..Check::new(runtime.name(), Info, format!("it does not pull through Roadstead: {why}")) }
         }
         Err(error) => {
-            // The client cannot read an invalid file either. A file that this user may not read can be valid.
-            let well = (error.kind() == io::ErrorKind::InvalidData).then_some(false);
-            Check::new(runtime.name(), well, format!("its configuration cannot be read: {error}"))
+            // An invalid file fails the check, because the client cannot parse it either. Other errors, such as a
+            // missing permission, do not show that the file is wrong.
+            let outcome = if error.kind() == io::ErrorKind::InvalidData { Failed } else { Info };
+            Check::new(runtime.name(), outcome, format!("its configuration cannot be read: {error}"))
         }
     }
 }
@@ -356,10 +374,10 @@ fn answer(checks: &[Check], line_width: usize) -> CommandOutput {
     let width = checks.iter().map(|check| check.what.len()).max().unwrap_or(0);
     let mut text = String::new();
     for check in checks {
-        let mark = match check.well {
-            Some(true) => "ok",
-            Some(false) => "NO",
-            None => "--",
+        let mark = match check.outcome {
+            Passed => "ok",
+            Failed => "NO",
+            Info => "--",
         };
         let start = format!("{mark}  {:<width$}  ", check.what);
         let lines = wrapped(&shown(&check.says), line_width.saturating_sub(start.len()));
@@ -372,7 +390,8 @@ fn answer(checks: &[Check], line_width: usize) -> CommandOutput {
     }
     let json = checks.iter().map(|check| {
         let paste = check.paste.as_ref().map(|paste| json!({"path": paste.path, "content": paste.content}));
-        json!({"check": check.what, "well": check.well, "says": check.says, "paste": paste})
+        let well = (check.outcome != Info).then_some(check.outcome == Passed);
+        json!({"check": check.what, "well": well, "says": check.says, "paste": paste})
     });
     CommandOutput::new(text, json.collect())
 }
@@ -393,13 +412,13 @@ mod tests {
             certificate_expires_at: Some(now.after(std::time::Duration::from_secs(3 * 24 * 3600))),
         };
         let checks = readiness_checks("https://a.example", &readiness, now);
-        let found: Vec<_> = checks.iter().map(|check| (check.well, check.says.as_str())).collect();
+        let found: Vec<_> = checks.iter().map(|check| (check.outcome, check.says.as_str())).collect();
         assert_eq!(
             found,
             [
-                (Some(true), "https://a.example is ready"),
-                (Some(false), "the object store does not answer"),
-                (Some(false), "it is valid for 3 days"),
+                (Passed, "https://a.example is ready"),
+                (Failed, "the object store does not answer"),
+                (Failed, "it is valid for 3 days"),
             ]
         );
     }
@@ -407,12 +426,12 @@ mod tests {
     #[test]
     fn what_is_wrong_stands_out_and_what_to_paste_comes_last() {
         let checks = [
-            Check::new("server", true, "http://127.0.0.1:8080 lives"),
+            Check::new("server", Passed, "http://127.0.0.1:8080 lives"),
             Check {
                 paste: Some(ConfigurationSnippet { path: "/etc/docker/daemon.json", content: "{}\n".to_owned() }),
-                ..Check::new("docker", None, "it does not")
+                ..Check::new("docker", Info, "it does not")
             },
-            Check::new("pull", false, "it fails"),
+            Check::new("pull", Failed, "it fails"),
         ];
         let text = "ok  server  http://127.0.0.1:8080 lives\n--  docker  it does not\nNO  pull    it fails\n\
                     \nFor docker, add to /etc/docker/daemon.json:\n\n{}\n";

@@ -8,21 +8,23 @@ use roadstead_api::{Pulled, PulledQuery, v1};
 use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::shown;
+use roadstead_cli_common::time_limits::POLL_EVERY;
 use roadstead_proto::text::shell_word;
 
 use super::Check;
+use super::Outcome::{Failed, Info, Passed};
 
-/// Time limit for a pull to appear in the audit log of the gateway that served it. Its record is written as soon as it ends.
+/// How long to wait for the test pull to appear in the audit log, if the server process that is asked has served the
+/// pull itself. That process records a pull as soon as it ends.
 const AUDITED_WITHIN: Duration = Duration::from_secs(10);
-/// Poll interval.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// A client and its pull command.
+/// The container client, such as docker or podman, that `doctor` runs for a test pull, and its arguments.
 pub(super) struct PullingClient<'a> {
     pub(super) program: &'a Path,
-    /// Arguments. The image name comes last.
+    /// The command-line arguments of the client. The image name comes last.
     pub(super) words: Vec<String>,
-    /// Whether the image has its own name, and not the prefix.
+    /// Whether the image is pulled by its Docker Hub name, which tests the mirror configuration. Otherwise the name
+    /// begins with the server's host and the registry's prefix.
     pub(super) uses_mirror: bool,
 }
 
@@ -41,39 +43,40 @@ pub(super) async fn pull(api: &Api, registry: u64, image: &str, client: &Pulling
     progress(format_args!("$ {command}"));
     let output = Command::new(program).args(words).stdin(Stdio::null()).output();
     match output {
-        Err(error) => return Check::new("pull", false, format!("`{command}` cannot be started: {error}")),
+        Err(error) => return Check::new("pull", Failed, format!("`{command}` cannot be started: {error}")),
         Ok(output) if !output.status.success() => {
             let said = String::from_utf8_lossy(&output.stderr);
             let last = said.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("no error message");
-            return Check::new("pull", false, format!("`{command}` fails: {}", shown(last)));
+            return Check::new("pull", Failed, format!("`{command}` fails: {}", shown(last)));
         }
         Ok(_) => {}
     }
     let Some(before) = before else {
         return Check::new(
             "pull",
-            None,
+            Info,
             format!("`{command}` works, but the server does not say whether it has served it"),
         );
     };
     match is_served(api, registry, image, &before).await {
         Ok(true) if !uses_mirror => Check::new(
             "pull",
-            true,
+            Passed,
             format!("`{command}` was served by Roadstead. This tests the prefix, and no mirror"),
         ),
-        Ok(true) => Check::new("pull", true, format!("`{command}` was served by Roadstead: it is in the audit log")),
+        Ok(true) => Check::new("pull", Passed, format!("`{command}` was served by Roadstead: it is in the audit log")),
         Ok(false) => {
             let says = format!(
                 "`{command}` came from elsewhere: the server has not given it; reload the engine, and check in its log that it accepts its configuration"
             );
-            Check::new("pull", false, says)
+            Check::new("pull", Failed, says)
         }
         Err(error) => Check::failed("pull", &error),
     }
 }
 
-/// Waits until the server reports a pull since the time of `before`.
+/// Polls the server until it reports a pull of `image` that is newer than `before.now_ms`. Returns `false` if none
+/// appears before the deadline.
 async fn is_served(api: &Api, registry: u64, image: &str, before: &Pulled) -> Result<bool, ApiError> {
     let deadline = Instant::now() + AUDITED_WITHIN + Duration::from_secs(before.delay_seconds.min(3600));
     if before.delay_seconds > 0 {
@@ -86,7 +89,7 @@ async fn is_served(api: &Api, registry: u64, image: &str, before: &Pulled) -> Re
         if Instant::now() > deadline {
             return Ok(false);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_EVERY).await;
     }
     Ok(true)
 }

@@ -1,5 +1,5 @@
-//! The credential helper of docker, which podman, buildah and skopeo use too. They start `docker-credential-roadstead` with an
-//! action, and exchange JSON on standard input and output
+//! The credential helper of docker, which podman, buildah and skopeo use too. They start `docker-credential-roadstead`
+//! with an action, and exchange JSON on standard input and output
 //! (<https://github.com/docker/docker-credential-helpers#development>).
 
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use url::Url;
 
-/// As docker's configuration names it.
+/// The name of this helper in `credHelpers` of docker's `config.json`.
 pub(crate) const NAME: &str = "roadstead";
 pub const PROGRAM: &str = "docker-credential-roadstead";
 
@@ -29,13 +29,16 @@ Answer docker, podman, buildah and skopeo as their credential helper.
 
 They start this program by the name docker-credential-roadstead. `roadstead login` sets it up.";
 
-/// The user name of login tokens. Roadstead accepts any.
+/// The user name that is returned with a short-lived pull password. The server accepts any user name.
 const USERNAME: &str = "login-token";
-/// Longer than any request of docker.
+/// Maximum number of bytes to read from standard input. Every request that docker sends to a credential helper is
+/// shorter.
 const INPUT_MAX: u64 = 64 * 1024;
-/// The only answer to `get` besides credentials after which clients continue.
+/// The exact text by which a helper reports that it has no credentials. Clients then continue anonymously, but stop
+/// after any other error.
 const NOT_FOUND: &str = "credentials not found in native keychain";
-/// Pulls from other registries wait this long while the server is unreachable, for example outside a VPN.
+/// Time limit for getting a password from the server. Builds ask for the credentials of every registry, so an
+/// unreachable server, for example outside a VPN, delays even pulls from other registries by this time.
 const PASSWORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -73,11 +76,12 @@ enum HelperError {
     Request(#[from] serde_json::Error),
 }
 
-/// Answers one request of a client.
+/// Answers one credential helper request of docker or podman.
 ///
-/// Builds and podman's remote client call `get` or `list` for every registry before they pull from any, and stop at the first
-/// failure. These actions therefore never fail: they answer that there are no credentials, and print the reason to standard error,
-/// which clients pass on. `store` and `erase` are what the user asked for, so their failures are reported.
+/// Image builds and podman's remote client ask for the credentials of every registry before they pull from any, and
+/// stop at the first failure. `get` and `list` therefore never fail: they answer that there are no credentials, and
+/// print the reason to standard error, which the client shows. `store` and `erase` are explicit actions of the user, so
+/// their failures are reported.
 pub fn run(action: Action, variable: impl Fn(&str) -> Option<OsString>) -> ExitCode {
     let logins = Logins::of_user(&variable).ok_or(HelperError::Access(ServerAccessError::NoHome));
     let failed = |error: HelperError| sentence(&error);
@@ -88,10 +92,10 @@ pub fn run(action: Action, variable: impl Fn(&str) -> Option<OsString>) -> ExitC
             Ok(json!(hosts).to_string())
         }
         Action::Store => logins.and_then(|logins| store(&logins)).map(|()| String::new()).map_err(failed),
-        // Without a home directory there is no login.
+        // Without a home directory no login can be stored, so there is nothing to erase.
         Action::Erase => logins.map_or(Ok(()), |logins| erase(&logins)).map(|()| String::new()).map_err(failed),
     };
-    // Clients read an error from standard output too.
+    // The credential helper protocol expects error messages on standard output too, not on standard error.
     let (Ok(text) | Err(text)) = &answer;
     if print(text).is_ok() && answer.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -102,13 +106,14 @@ fn without_credentials<T: Default>(error: HelperError) -> T {
     T::default()
 }
 
-/// The credentials as JSON. `None` if the user is not signed in to the server.
+/// Answers the helper's `get` action: returns the credentials, as JSON, for the server named on standard input. `None`
+/// if the user is not signed in to that server.
 fn get(logins: Logins) -> Result<Option<String>, HelperError> {
     let server_url = input()?.trim().to_owned();
     let host = host_in(&server_url).to_owned();
     let timeout = HelperError::Timeout(shown(&host));
     let (sender, receiver) = mpsc::channel();
-    // A thread, because a timeout of the runtime would interrupt neither a DNS lookup nor the read of a file.
+    // The lookup runs in its own thread, because a tokio timeout cannot interrupt a blocking DNS lookup or file read.
     thread::Builder::new()
         .spawn(move || sender.send(password(&logins, &host)).is_ok())
         .map_err(HelperError::Threads)?;
@@ -131,7 +136,8 @@ fn list(logins: &Logins) -> Result<BTreeMap<String, &'static str>, HelperError> 
 
 fn store(logins: &Logins) -> Result<(), HelperError> {
     let Credentials { server_url, username, secret } = serde_json::from_str(&input()?)?;
-    // After `docker login` without a password, docker returns what it got from here.
+    // `docker login` without a password asks this helper for one, gets a short-lived password, and then asks the helper
+    // to store it. That password is ignored, so that it does not replace the saved long-lived token.
     if username == USERNAME {
         return Ok(());
     }
@@ -147,7 +153,8 @@ fn erase(logins: &Logins) -> Result<(), HelperError> {
     match logins.get(host) {
         Ok(None) => Ok(()),
         Ok(Some(login)) => Ok(logins.save(host, &Login { token: None, ..login })?),
-        // A damaged file may contain the token, and must not stop `podman logout --all`.
+        // A login file that cannot be parsed is deleted: it may still contain the token, and an error would stop
+        // `podman logout --all`.
         Err(_) => Ok(logins.remove(host).map(drop)?),
     }
 }
@@ -158,24 +165,23 @@ fn input() -> io::Result<String> {
     Ok(input)
 }
 
-/// The host in the name of a server. Clients write it with or without a scheme and a path.
+/// Extracts the host and port from a server address, which docker and podman pass with or without a scheme and a path.
 fn host_in(server: &str) -> &str {
     let server = server.split_once("://").map_or(server, |(_, rest)| rest);
     server.split('/').next().unwrap_or(server)
 }
 
-/// Docker does not say which scheme it used. It uses plain HTTP for loopback addresses only, unless it is configured otherwise.
+/// Creates a login for `host`, and guesses the scheme, which docker does not pass to helpers. By default, docker uses
+/// plain HTTP only for loopback addresses.
 fn new_login(host: &str) -> Option<Login> {
     let url = Url::parse(&format!("http://{host}")).ok()?;
     let url = if is_loopback(&url) { url } else { Url::parse(&format!("https://{host}")).ok()? };
     Some(Login { url, token: None, ca: None })
 }
 
-fn login_token(connection: Connection) -> Result<String, HelperError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(HelperError::Threads)?;
-    runtime.block_on(async {
-        let api = Api::new(connection)?;
-        let created = api.call("get a password for pulls", v1::CREATE_LOGIN_TOKEN).await?;
-        Ok(created.token.clone())
-    })
+#[tokio::main(flavor = "current_thread")]
+async fn login_token(connection: Connection) -> Result<String, HelperError> {
+    let api = Api::new(connection)?;
+    let created = api.call("get a password for pulls", v1::CREATE_LOGIN_TOKEN).await?;
+    Ok(created.token.clone())
 }

@@ -1,4 +1,5 @@
-//! `roadstead login` and `logout`: the token of the user, and the configuration of docker that leads to it.
+//! `roadstead login` and `logout`: store or remove the user's token, and register the credential helper in docker's
+//! configuration.
 
 pub mod credential_helper;
 pub(crate) mod ui;
@@ -10,7 +11,9 @@ use std::path::{Path, PathBuf};
 
 use roadstead_api::v1;
 use roadstead_cli_common::api::Api;
-use roadstead_cli_common::connection::{CA_VARIABLE, ServerAccess, ServerAccessError, TOKEN_VARIABLE, server_url};
+use roadstead_cli_common::connection::{
+    CA_VARIABLE, Connection, ServerAccess, ServerAccessError, TOKEN_VARIABLE, server_url,
+};
 use roadstead_cli_common::private_file;
 use roadstead_cli_common::private_folder::create_private;
 use roadstead_cli_common::saved_logins::{Login, Logins, SavedToken, host_of};
@@ -33,7 +36,7 @@ too.
 
 A token file is read each time, so its token may be renewed, as that of a Kubernetes service account is.";
 
-/// Longer than any token. Limits an endless input.
+/// Maximum number of bytes to read from standard input, in case the input never ends. Every token is shorter.
 const INPUT_MAX: u64 = 64 * 1024;
 
 #[derive(Debug, thiserror::Error)]
@@ -55,7 +58,7 @@ impl From<LoginError> for ClientError {
     }
 }
 
-/// What a login changes for the user of this machine.
+/// The files of the current user that `login` and `logout` change.
 #[derive(Debug)]
 pub(crate) struct UserFiles {
     host: String,
@@ -76,9 +79,10 @@ impl UserFiles {
         Ok(Self { host: host_of(url), logins, docker, search })
     }
 
-    /// Makes docker ask the credential helper for this host, or no longer.
-    fn set_helper(&self, is_used: bool) -> Result<(), LoginError> {
-        // It may be a link, also to a file that does not exist yet.
+    /// Sets the credential helper for this host in docker's `config.json`. `None` removes it.
+    fn set_helper(&self, helper: Option<&str>) -> Result<(), LoginError> {
+        // `config.json` may be a symbolic link, even to a file that does not exist yet. The target is replaced, not the
+        // link.
         let target = std::fs::read_link(&self.docker).map(|link| self.docker.with_file_name(link));
         let path = self.docker.canonicalize().or(target).unwrap_or_else(|_| self.docker.clone());
         let change = || {
@@ -88,7 +92,7 @@ impl UserFiles {
                 text => text?,
             };
             let before: Value = serde_json::from_str(&text)?;
-            let after = with_helper(before.clone(), &self.host, is_used).ok_or(io::ErrorKind::InvalidData)?;
+            let after = with_helper(before.clone(), &self.host, helper).ok_or(io::ErrorKind::InvalidData)?;
             if after == before {
                 return Ok(());
             }
@@ -98,7 +102,8 @@ impl UserFiles {
         change().map_err(|source| LoginError::Docker { path: path.clone(), source })
     }
 
-    /// Finds the credential helper, or creates it beside this program.
+    /// Looks for `docker-credential-roadstead` in `PATH`. If it is missing, creates it as a symbolic link beside this
+    /// executable. Fails if that directory is not in `PATH`.
     fn install_helper(&self) -> Result<(), LoginError> {
         if self.search.iter().any(|directory| directory.join(PROGRAM).is_file()) {
             return Ok(());
@@ -110,9 +115,9 @@ impl UserFiles {
     }
 }
 
-/// Docker's configuration with or without the credential helper for a host, and without a token that an earlier `docker login`
-/// stored. `None` if it is no configuration.
-fn with_helper(mut configuration: Value, host: &str, is_used: bool) -> Option<Value> {
+/// Returns docker's configuration with the credential helper for `host` added or removed. Also removes the credentials
+/// that an earlier `docker login` stored for the host. `None` if the JSON is not a valid docker configuration.
+fn with_helper(mut configuration: Value, host: &str, helper: Option<&str>) -> Option<Value> {
     let settings = configuration.as_object_mut()?;
     if let Some(tokens) = settings.get_mut("auths").and_then(Value::as_object_mut) {
         tokens.remove(host);
@@ -122,8 +127,8 @@ fn with_helper(mut configuration: Value, host: &str, is_used: bool) -> Option<Va
         Some(Value::Object(helpers)) => helpers,
         Some(_) => return None,
     };
-    if is_used {
-        helpers.insert(host.to_owned(), credential_helper::NAME.into());
+    if let Some(helper) = helper {
+        helpers.insert(host.to_owned(), helper.into());
     } else {
         helpers.remove(host);
     }
@@ -133,11 +138,12 @@ fn with_helper(mut configuration: Value, host: &str, is_used: bool) -> Option<Va
     Some(configuration)
 }
 
-/// Reads the token.
-pub fn plan(
+/// Runs `roadstead login`. The token comes from `--token-file`, the environment or standard input, and never from a
+/// saved login or the local admin token.
+pub async fn run(
     access: &ServerAccess,
     variable: &impl Fn(&str) -> Option<OsString>,
-) -> Result<(Login, UserFiles), ServerAccessError> {
+) -> Result<CommandOutput, ClientError> {
     let set = |name| variable(name).filter(|value| !value.is_empty());
     let url = server_url(access.url.as_deref(), variable)?;
     let files = UserFiles::of(&url, variable)?;
@@ -148,7 +154,20 @@ pub fn plan(
         (None, None) => SavedToken::Token(read_input(&files.host).map_err(ServerAccessError::Input)?),
     };
     let ca = access.ca.clone().or_else(|| set(CA_VARIABLE).map(PathBuf::from)).map(absolute);
-    Ok((Login { url, token: Some(token), ca }, files))
+    let login = Login { url, token: Some(token), ca };
+
+    let api = Api::new(Connection::of_login(login.clone())?)?;
+    let caller = api.call("sign in", v1::WHOAMI).await?;
+    files.install_helper()?;
+    files.set_helper(Some(credential_helper::NAME))?;
+    files.logins.save(&files.host, &login).map_err(LoginError::Save)?;
+    let text = format!(
+        "Signed in to {} as `{}` ({}). docker, podman, buildah and skopeo can pull from it now.\n",
+        files.host,
+        cell(&caller.name),
+        caller.role
+    );
+    Ok(CommandOutput::new(text, caller.into_json()))
 }
 
 fn read_input(host: &str) -> io::Result<String> {
@@ -161,23 +180,15 @@ fn read_input(host: &str) -> io::Result<String> {
     Ok(text.trim().to_owned())
 }
 
-pub async fn run(api: &Api, login: &Login, files: &UserFiles) -> Result<CommandOutput, ClientError> {
-    let caller = api.call("sign in", v1::WHOAMI).await?;
-    files.install_helper()?;
-    files.set_helper(true)?;
-    files.logins.save(&files.host, login).map_err(LoginError::Save)?;
-    let text = format!(
-        "Signed in to {} as `{}` ({}). docker, podman, buildah and skopeo can pull from it now.\n",
-        files.host,
-        cell(&caller.name),
-        caller.role
-    );
-    Ok(CommandOutput::new(text, caller.into_json()))
-}
-
-/// Removes the login.
-pub(crate) fn end(files: &UserFiles) -> Result<CommandOutput, LoginError> {
-    files.set_helper(false)?;
+/// Runs `roadstead logout`: removes the saved token and the entry in docker's configuration.
+///
+/// The token itself is not read, so logging out also works if the file given to `login --token-file` no longer exists.
+pub(crate) fn logout(
+    access: &ServerAccess,
+    variable: &impl Fn(&str) -> Option<OsString>,
+) -> Result<CommandOutput, ClientError> {
+    let files = UserFiles::of(&server_url(access.url.as_deref(), variable)?, variable)?;
+    files.set_helper(None)?;
     let was_signed_in = files.logins.remove(&files.host).map_err(LoginError::Save)?;
     let text = if was_signed_in { "Removed the login of" } else { "There was no login of" };
     Ok(CommandOutput::new(format!("{text} {}.\n", files.host), json!({"was_signed_in": was_signed_in})))
@@ -192,13 +203,13 @@ mod tests {
         let before = json!({"auths": {"a.example": {}}, "credHelpers": {"gcr.io": "gcloud"}});
         let mut signed_in = before.clone();
         signed_in["auths"]["b.example:8080"] = json!({"auth": "a token that is valid for months"});
-        let with = with_helper(signed_in, "b.example:8080", true).unwrap();
+        let with = with_helper(signed_in, "b.example:8080", Some("roadstead")).unwrap();
         let helpers = json!({"gcr.io": "gcloud", "b.example:8080": "roadstead"});
         assert_eq!((&with["auths"], &with["credHelpers"]), (&before["auths"], &helpers));
-        assert_eq!(with_helper(with, "b.example:8080", false), Some(before));
+        assert_eq!(with_helper(with, "b.example:8080", None), Some(before));
         for empty in [json!({}), json!({"credHelpers": null})] {
-            assert_eq!(with_helper(empty, "b.example", false), Some(json!({})));
+            assert_eq!(with_helper(empty, "b.example", None), Some(json!({})));
         }
-        assert_eq!(with_helper(json!([]), "b.example", true), None);
+        assert_eq!(with_helper(json!([]), "b.example", Some("roadstead")), None);
     }
 }

@@ -1,4 +1,4 @@
-//! `roadstead ui`.
+//! `roadstead ui`: prints a single-use link that signs in to the web interface.
 
 use roadstead_api::endpoints::ui::{SIGN_IN_LINK, SIGN_IN_LINK_LIFETIME};
 use roadstead_api::v1;
@@ -9,7 +9,8 @@ use serde_json::json;
 use crate::error::ClientError;
 use crate::output::{CommandOutput, cell};
 
-/// Only the link goes to standard output, so that it can be passed to a browser.
+/// Asks the server for a single-use sign-in link. Only the link goes to standard output, so that it can be passed to a
+/// browser.
 pub async fn run(api: &Api) -> Result<CommandOutput, ClientError> {
     let action = "get a sign-in link";
     let caller = api.call(action, v1::WHOAMI).await?;

@@ -1,4 +1,5 @@
-//! `roadstead upstream add`: knows the common registries, and uses an upstream that the group already has.
+//! `roadstead upstream add`: fills in the settings of well-known registries, and reuses an identical upstream if the
+//! group already has one.
 
 use roadstead_api::{
     ConnectionTest, DUPLICATE_UPSTREAM, FullUpstream, HostConflict, KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec, v1,
@@ -10,7 +11,7 @@ use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::text::shell_word;
 
 use super::lookup_order;
-use crate::error::{ClientError, PlanError};
+use crate::error::{ClientError, InputError};
 use crate::find::{Named as _, find, identify};
 use crate::output::cell;
 
@@ -27,8 +28,8 @@ pub(super) fn long_about() -> String {
     )
 }
 
-/// Fills in what follows from the name and the address.
-pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, PlanError> {
+/// Fills in the URL, the authentication method and other defaults that follow from the upstream's name or URL.
+pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, InputError> {
     let name = fields.common.name.clone().unwrap_or_default();
     let known = KnownRegistry::find(&name);
     let connection = &mut fields.common.connection;
@@ -41,10 +42,13 @@ pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, PlanErr
         }
         (None, None) if Namespace::host(&name).is_ok() => format!("https://{name}"),
         (None, _) => {
-            return Err(PlanError::NoUpstreamUrl(name, known.map_or("https://registry.example", |known| known.url)));
+            return Err(InputError::NoUpstreamUrl(name, known.map_or("https://registry.example", |known| known.url)));
         }
     });
-    // ECR has no public images, and `AWS` is the user of its passwords. The other clouds serve anonymous clients too.
+    // Decides whether the server signs in to this upstream with its own cloud identity instead of a password. Private
+    // ECR has no anonymous access, so that is the default there, unless the user name is `AWS`, which implies a
+    // password. Other clouds allow anonymous access, so the identity is used only if the user chose a well-known
+    // registry by name or set `--auth-as`.
     let cloud =
         connection.parsed_url().ok().flatten().as_ref().and_then(AuthMethod::of_cloud_at).filter(|cloud| match cloud {
             AuthMethod::Aws => connection.username.as_deref() != Some("AWS"),
@@ -55,7 +59,7 @@ pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, PlanErr
     Ok(fields)
 }
 
-/// Returns the upstream, and the notes to print below it.
+/// Runs `roadstead upstream add`. Returns the new or reused upstream, and notes for the user to print below it.
 pub(super) async fn run(
     api: &Api,
     registry: Option<&str>,
@@ -69,7 +73,8 @@ pub(super) async fn run(
     if let Some(conflict) = conflict.as_ref().filter(|conflict| conflict.is_never_asked) {
         return Err(ClientError::NeverAsked(advice(api, conflict).await?));
     }
-    // Runs after the creation, because the new upstream can make the name of the other one ambiguous.
+    // `conflict` is an existing upstream for the same host. The note that names it is built lazily, after the new
+    // upstream is created, because its name may then be ambiguous and need its group as a prefix.
     let note = async || match &conflict {
         Some(conflict) => advice(api, conflict).await.map(|advice| format!("\nThe upstream {advice}.\n")),
         None => Ok(String::new()),
@@ -102,7 +107,8 @@ pub(super) async fn run(
             }
         }
     };
-    let (id, name) = (existing.id().to_string(), cell(existing.name()));
+    let id = existing.id().to_string();
+    let name = cell(existing.name());
     let differences = fields.differences(existing);
     if !differences.is_empty() {
         return Err(ClientError::DuplicateUpstream(name, differences.join(", ")));
@@ -119,8 +125,9 @@ pub(super) async fn run(
     ))
 }
 
-/// Tests a new upstream that has a password, and deletes it if that fails. A test before the creation could not use its
-/// certificate authority.
+/// Tests the connection of a newly created upstream that has a password, and deletes the upstream if the test fails.
+/// The test cannot run before the creation, because the server uses an upstream's custom CA certificate only once the
+/// upstream is stored.
 async fn test_password(api: &Api, upstream: &FullUpstream, no_test: bool) -> Result<String, ClientError> {
     let id = upstream.id();
     if no_test || upstream.common.username.is_none() || upstream.auth != AuthMethod::Password.into() {
@@ -133,7 +140,7 @@ async fn test_password(api: &Api, upstream: &FullUpstream, no_test: bool) -> Res
     Err(ClientError::NotAdded(reason))
 }
 
-/// Why a connection test failed.
+/// Returns the reason why the connection test of an upstream failed, worded for the user. `None` if the test passed.
 pub(super) fn failure(test: &ConnectionTest) -> Option<String> {
     let reason = cell(test.result.as_deref()?.trim_start_matches("Error: ").trim_start_matches("Connection failed: "));
     Some(if reason.starts_with("401 ") { format!("the upstream refuses the sign-in ({reason})") } else { reason })

@@ -1,4 +1,4 @@
-//! What the commands print of an upstream.
+//! The table columns with which the commands print an upstream.
 
 use std::time::Duration;
 
@@ -6,9 +6,9 @@ use roadstead_api::FullUpstream;
 use roadstead_cli_common::text_forms::DurationText;
 
 use super::flags;
-use crate::commands::adoption::counted;
 use crate::names::{NamedColumn, Names};
 use crate::output::{cell, joined, optional, yes_or_no};
+use roadstead_proto::text::counted;
 
 pub(super) const COLUMNS: [NamedColumn<FullUpstream>; 14] = [
     ("ID", |upstream, _| cell(upstream.common.id)),

@@ -1,4 +1,5 @@
-//! The flags for the credentials and settings of an upstream, and the fields of the API that they become.
+//! The command-line flags for the credentials and settings of an upstream, and their conversion to fields of an API
+//! request.
 
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -14,7 +15,7 @@ use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::text::abbreviated;
 use serde_json::{Map, Value};
 
-use crate::error::PlanError;
+use crate::error::InputError;
 use crate::password::PasswordFlags;
 
 // Not a doc comment: clap would print it instead of the description of the command that flattens this struct.
@@ -27,7 +28,8 @@ pub struct PasswordArguments {
     password: PasswordFlags,
 }
 
-/// One flag for each of [`upstream_settings`], except for the rules, which have flags of their own.
+/// The values of the flags for an upstream's settings. A flag is generated for each field of [`upstream_settings`],
+/// except for the allow and deny rules, whose flags are defined by hand.
 #[derive(Debug)]
 pub struct Settings(Map<String, Value>);
 
@@ -37,10 +39,11 @@ fn flag_fields() -> impl Iterator<Item = &'static Field> {
 
 fn flag(field: &'static Field) -> Arg {
     let text = |text: &str| Ok::<_, Infallible>(Value::from(text));
-    // Leaked because the definition lives as long as the process.
+    // clap needs a `'static` name. Leaking it is harmless, because the flag definitions live as long as the process.
     let flag = Arg::new(field.key()).long(&*field.key().replace('_', "-").leak()).value_parser(text);
     let (flag, hint) = match &field.kind {
-        // `--ca` is the authority of the server.
+        // The flag is named `--upstream-ca`, because `--ca` is already the certificate authority of the Roadstead
+        // server.
         _ if field.name == "ca" => (flag.id("upstream_ca").long("upstream-ca").value_name("FILE"), ""),
         _ if field.name == "counterparts" => {
             (flag.value_name("FILE"), " The file has one in each line; '' removes all.")
@@ -90,12 +93,12 @@ impl FromArgMatches for Settings {
 }
 
 impl Settings {
-    /// The fields of the API that the flags set. Reads the files that they name.
+    /// Converts the flags to the body of an API request. Reads the files that flags such as `--upstream-ca` name.
     pub(super) fn fields(
         mut self,
         name: Option<String>,
         connection: ConnectionFields,
-    ) -> Result<UpstreamSpec, PlanError> {
+    ) -> Result<UpstreamSpec, InputError> {
         let mut path = |name| self.0.remove(name).and_then(|path| path.as_str().map(str::to_owned));
         let ca = path("ca").map(read_authorities).transpose()?;
         let counterparts = path("counterparts").map(read_counterparts).transpose()?;
@@ -104,25 +107,27 @@ impl Settings {
     }
 }
 
-/// The user name and the token host, for tables.
+/// Formats an upstream's account for a table cell: the user name, followed by `at HOST` if a separate host issues the
+/// upstream's tokens.
 pub(super) fn account(upstream: &FullUpstream) -> String {
     let user = upstream.account().as_deref().map_or_else(|| UNKNOWN.to_owned(), abbreviated);
     upstream.token_host.iter().fold(user, |user, host| format!("{user} at {}", shown(host)))
 }
 
-fn read_authorities(path: String) -> Result<String, PlanError> {
+fn read_authorities(path: String) -> Result<String, InputError> {
     if path.is_empty() {
         return Ok(String::new());
     }
-    std::fs::read_to_string(&path).map_err(|source| PlanError::Authorities { path: path.into(), source })
+    std::fs::read_to_string(&path).map_err(|source| InputError::Authorities { path: path.into(), source })
 }
 
-/// Reads one exception from each line. `#` begins a comment.
-fn read_counterparts(path: String) -> Result<Vec<String>, PlanError> {
+/// Reads the file of `--counterparts`. Roadstead matches images with their hardened equivalents (such as Docker
+/// Hardened Images) automatically, and each line of the file overrides one match. `#` begins a comment.
+fn read_counterparts(path: String) -> Result<Vec<String>, InputError> {
     if path.is_empty() {
         return Ok(Vec::new());
     }
-    let invalid = |reason: String| PlanError::Counterparts { path: path.clone().into(), reason };
+    let invalid = |reason: String| InputError::Counterparts { path: path.clone().into(), reason };
     let text = std::fs::read_to_string(&path).map_err(|error| invalid(error.to_string()))?;
     let lines = text.lines().map(|line| line.split_once('#').map_or(line, |(before, _)| before).trim());
     let parse = |(number, line): (usize, &str)| match line.parse::<CounterpartException>() {
@@ -132,19 +137,32 @@ fn read_counterparts(path: String) -> Result<Vec<String>, PlanError> {
     (1..).zip(lines).filter(|(_, line)| !line.is_empty()).map(parse).collect()
 }
 
-/// The fields for the URL and the credentials. Reads the password. Only with a `stored_username` can the password stand alone.
+/// Builds the API fields for an upstream's URL and credentials. Unlike [`connection_update`], it rejects a password
+/// without a user name.
 pub(super) fn connection(
     url: Option<String>,
     sign_in: PasswordArguments,
-    stored_username: bool,
     variable: &impl Fn(&str) -> Option<OsString>,
-) -> Result<ConnectionFields, PlanError> {
+) -> Result<ConnectionFields, InputError> {
+    let fields = connection_update(url, sign_in, variable)?;
+    if fields.username.is_none() && fields.password.is_some() {
+        return Err(InputError::IncompleteCredentials("a password"));
+    }
+    Ok(fields)
+}
+
+/// Reads the password, and builds the API fields for an upstream's URL and credentials. A password without `--username`
+/// is accepted: the calling function then fills in the user name that is stored on the server.
+pub(super) fn connection_update(
+    url: Option<String>,
+    sign_in: PasswordArguments,
+    variable: &impl Fn(&str) -> Option<OsString>,
+) -> Result<ConnectionFields, InputError> {
     let (username, password) = match (sign_in.username, sign_in.password.read(variable)?) {
         // Two empty strings remove the stored credentials.
         (Some(username), None) if username.is_empty() => (Some(username), Some(Secret::new(""))),
-        (Some(_), None) => return Err(PlanError::IncompleteCredentials("--username")),
-        (None, Some(_)) if !stored_username => return Err(PlanError::IncompleteCredentials("a password")),
-        both_or_none => both_or_none,
+        (Some(_), None) => return Err(InputError::IncompleteCredentials("--username")),
+        given => given,
     };
     Ok(ConnectionFields { url, username, password })
 }

@@ -1,4 +1,4 @@
-//! The place of an upstream in the lookup order of a registry.
+//! Adds, removes and moves upstreams in a registry's lookup order: the order in which a pull tries them.
 
 use roadstead_api::{
     FullRegistry, FullUpstream, Link, LinkFields, LinkPosition, SharedLinkFields, UpstreamOfRegistry, v1, v4,
@@ -38,7 +38,8 @@ pub(super) async fn add(
         notes +=
             &format!("It owns {}: the upstreams after it are not asked for these names.\n", upstream.owns.join(", "));
     }
-    // Also if the gateway's own setting opens all registries.
+    // The warning depends on `needs_token` and not on the registry's own `anonymous_pull` setting, because the server's
+    // `--anonymous-pull` flag opens all registries too.
     if !registry.needs_token {
         notes += "Clients without a token can now pull its images through this registry, with the stored password.\n";
     }
@@ -81,7 +82,8 @@ fn positioned(upstream: &Identified, registry: &Identified, link: Received<Link>
     CommandOutput::new(text, link.into_json())
 }
 
-/// The ID of the link of an upstream with a registry.
+/// Returns the ID of the API object that attaches the upstream to the registry. Requests to move or detach the upstream
+/// need this ID.
 async fn link(api: &Api, upstream: &Identified, registry: &Identified) -> Result<u64, ClientError> {
     let registry: Received<FullRegistry> = find(api, &registry.id.to_string()).await?;
     let found = registry.registry_upstreams.iter().find(|one| one.upstream_id == upstream.id);
@@ -93,7 +95,8 @@ async fn link(api: &Api, upstream: &Identified, registry: &Identified) -> Result
     Ok(found.ok_or_else(absent)?.id)
 }
 
-/// Lists the upstreams of a registry in lookup order, with their failures: as text and as JSON.
+/// Lists a registry's upstreams in the order in which a pull tries them, with their current failures. Returns the list
+/// both as text and as JSON.
 pub(crate) async fn in_lookup_order(api: &Api, registry: u64) -> Result<(String, Value), ClientError> {
     const COLUMNS: [NamedColumn<UpstreamOfRegistry>; 6] = [
         ("ORDER", |upstream, _| cell(upstream.registry_upstream.position)),

@@ -1,4 +1,4 @@
-//! `roadstead upstream`.
+//! `roadstead upstream`: manages upstreams, the remote registries that images are fetched from.
 
 mod add;
 mod columns;
@@ -7,19 +7,17 @@ mod lookup_order;
 mod rules;
 
 use std::ffi::OsString;
-use std::path::PathBuf;
 
 use roadstead_api::{
-    ConnectionFields, ConnectionTestFields, FullRegistry, FullUpstream, GroupName, GroupQuery, Rule, RuleList,
-    UpstreamSpec, v1, v4,
+    ConnectionTestFields, FullRegistry, FullUpstream, GroupName, GroupQuery, RuleList, UpstreamSpec, v1, v4,
 };
 use roadstead_proto::text::shell_word;
 use serde_json::json;
 
 use self::columns::{COLUMNS, LIST_COLUMNS};
-use self::flags::{PasswordArguments, Settings, connection};
+use self::flags::{PasswordArguments, Settings, connection, connection_update};
 pub(super) use self::lookup_order::in_lookup_order;
-use crate::error::{ClientError, PlanError};
+use crate::error::{ClientError, InputError};
 use crate::find::{Named as _, find, identify, number};
 use crate::names::Names;
 use crate::output::{CommandOutput, cell};
@@ -46,7 +44,7 @@ pub enum Command {
         /// Its name, its host, or a common registry such as docker-hub, dhi, ghcr or ecr
         name: String,
         /// Its URL, such as `https://registry-1.docker.io`
-        // Not `url`: in every command that option is the address of the server.
+        // The field is not named `url`, because the global `--url` option is the address of the Roadstead server.
         #[arg(value_name = "URL")]
         upstream_url: Option<String>,
         /// The registry, by number or name [default: number 1, or the only one that the token sees]
@@ -138,166 +136,45 @@ pub enum Command {
     Rules {
         /// Its number or name
         upstream: String,
-        #[command(flatten)]
-        change: RulesFlags,
+        /// Replace all rules by this one, such as 'deny internal/**' or 'allow library/alpine:3.*'; can be repeated
+        #[arg(long, value_name = "RULE")]
+        set: Vec<String>,
+        /// Remove all rules
+        #[arg(long, conflicts_with = "set")]
+        clear: bool,
     },
 }
 
-#[derive(Debug, clap::Args)]
-#[group(multiple = false)]
-pub struct RulesFlags {
-    /// Replace all rules by this one, such as 'deny internal/**' or 'allow library/alpine:3.*'; can be repeated
-    #[arg(long = "set", value_name = "RULE")]
-    set: Vec<String>,
-    /// Replace all rules by the `[[rule]]` tables of a file
-    #[arg(long, value_name = "FILE")]
-    file: Option<PathBuf>,
-    /// Remove all rules
-    #[arg(long)]
-    clear: bool,
-}
-
-/// A command and the input that was read for it.
-#[derive(Debug)]
-pub(crate) enum Task {
-    Plain(Command),
-    Add { registry: Option<String>, fields: UpstreamSpec, no_test: bool },
-    Update { upstream: String, fields: UpstreamSpec },
-    Test { upstream: String, fields: ConnectionFields },
-    Rules { upstream: String, rules: Option<Vec<Rule>> },
-}
-
-/// Refuses a `--url` that is probably meant for the upstream, which would then get the token of the server.
+/// Rejects a `--url` that the user probably meant as the upstream's URL. `--url` selects the Roadstead server, so the
+/// command would send the Roadstead token to the upstream.
 pub fn check_url_flag(
     command: &Command,
     access: &ServerAccess,
     variable: &impl Fn(&str) -> Option<OsString>,
-) -> Result<(), PlanError> {
+) -> Result<(), ClientError> {
     let remedy = match command {
         Command::Add { upstream_url: None, .. } => "after its name",
         Command::Update { upstream_url: None, .. } | Command::Test { upstream_url: None, .. } => "with --upstream-url",
         _ => return Ok(()),
     };
     let has_server = variable(URL_VARIABLE).is_some_and(|value| !value.is_empty());
-    // With `--token-file`, both flags name another server.
+    // If `--token-file` is given too, `--url` deliberately selects another Roadstead server, and is accepted.
     if has_server
         && access.token_file.is_none()
         && server_url(access.url.as_deref(), variable)? != server_url(None, variable)?
     {
-        return Err(PlanError::UrlOfUpstream(remedy));
+        return Err(InputError::UrlOfUpstream(remedy).into());
     }
     Ok(())
 }
 
-/// Reads passwords and rules.
-pub fn plan(command: Command, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Task, PlanError> {
-    Ok(match command {
-        Command::Add { name, upstream_url, registry, rules, no_test, sign_in, settings } => {
-            let connection = connection(upstream_url, sign_in, false, variable)?;
-            let rules = rules.iter().map(|text| rules::parse(text)).collect::<Result<_, _>>()?;
-            let fields = UpstreamSpec { rules: Some(rules), ..settings.fields(Some(name), connection)? };
-            Task::Add { registry, fields: add::complete(fields)?, no_test }
-        }
-        Command::Update { upstream, name, upstream_url, sign_in, settings } => {
-            let fields = settings.fields(name, connection(upstream_url, sign_in, true, variable)?)?;
-            if fields == UpstreamSpec::default() {
-                return Err(PlanError::NoChange("upstream update"));
-            }
-            Task::Update { upstream, fields }
-        }
-        Command::Test { upstream, upstream_url, sign_in } => {
-            Task::Test { upstream, fields: connection(upstream_url, sign_in, false, variable)? }
-        }
-        Command::Rules { upstream, change } => {
-            let rules = if change.clear {
-                Some(Vec::new())
-            } else if let Some(path) = &change.file {
-                Some(rules::read(path)?)
-            } else if change.set.is_empty() {
-                None
-            } else {
-                Some(change.set.iter().map(|text| rules::parse(text)).collect::<Result<_, _>>()?)
-            };
-            Task::Rules { upstream, rules }
-        }
-        other => Task::Plain(other),
-    })
-}
-
-pub async fn run(api: &Api, task: Task, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
-    let output = match task {
-        Task::Plain(command) => plain(api, command).await?,
-        Task::Add { registry, fields, no_test } => {
-            let (created, note) = add::run(api, registry.as_deref(), &fields, no_test).await?;
-            shown(api, created).await?.and(&note)
-        }
-        Task::Update { upstream, mut fields } => {
-            let upstream = own_upstream(api, &upstream).await?;
-            let credentials = &mut fields.common.connection;
-            if credentials.password.is_some() && credentials.username.is_none() {
-                let stored: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
-                credentials.username =
-                    Some(stored.common.username.clone().ok_or_else(|| ClientError::NoUsername(upstream.to_string()))?);
-            }
-            let request = v1::UPDATE_UPSTREAM.id(upstream.id).fields(&fields);
-            let changed = api.call(format!("change upstream {upstream}"), request).await?;
-            let reason = match (&changed.failure, &fields.common.connection.password) {
-                (Some(_), _) => "The failure is from before this change.",
-                (None, Some(_)) => "The new credentials were not tested.",
-                (None, None) => "",
-            };
-            let next = format!("{reason} Next: roadstead upstream test {}\n", shell_word(&changed.common.name));
-            shown(api, changed).await?.and(if reason.is_empty() { "" } else { &next })
-        }
-        Task::Test { upstream, fields } => {
-            let upstream = own_upstream(api, &upstream).await?;
-            let fields =
-                ConnectionTestFields { connection: fields, details: Some(true), ..ConnectionTestFields::default() };
-            let test = api
-                .call(format!("test upstream {upstream}"), v4::TEST_UPSTREAM.id(upstream.id).fields(&fields))
-                .await?;
-            let error = add::failure(&test);
-            let layers = match test.details.as_ref().and_then(|details| details.layer_host.as_ref()) {
-                Some(host) => format!("Its layers arrive from {}.", cell(host)),
-                None => {
-                    "Its layers were not tested, and may be on another host: pull an image, and test again.".to_owned()
-                }
-            };
-            let text = if test.success {
-                format!("The connection to upstream {upstream} works.\n{layers}\n")
-            } else {
-                String::new()
-            };
-            say(CommandOutput::new(text, test.into_json()));
-            return match error {
-                None => Ok(()),
-                Some(error) if error.starts_with(roadstead_api::LAYERS_BLOCKED) => {
-                    Err(ClientError::LayersBlocked(error))
-                }
-                Some(error) => Err(ClientError::ConnectionTest(error)),
-            };
-        }
-        Task::Rules { upstream, rules } => {
-            let upstream = identify::<FullUpstream>(api, &upstream).await?;
-            rules::output(match rules {
-                None => {
-                    api.list(format!("show the rules of upstream {upstream}"), v1::LIST_RULES.id(upstream.id)).await?
-                }
-                Some(rules) => {
-                    own_upstream(api, &upstream.id.to_string()).await?;
-                    let action = format!("replace the rules of upstream {upstream}");
-                    let list = RuleList { rules, if_updated_at: None };
-                    api.call(action, v1::REPLACE_RULES.id(upstream.id).fields(&list)).await?
-                }
-            })
-        }
-    };
-    say(output);
-    Ok(())
-}
-
-async fn plain(api: &Api, command: Command) -> Result<CommandOutput, ClientError> {
-    Ok(match command {
+pub async fn run(
+    api: &Api,
+    command: Command,
+    variable: &impl Fn(&str) -> Option<OsString>,
+    say: impl Fn(CommandOutput),
+) -> Result<(), ClientError> {
+    let output = match command {
         Command::List { group: _, registry: Some(registry) } => {
             let registry = number::<FullRegistry>(api, &registry).await?;
             let (text, json) = in_lookup_order(api, registry).await?;
@@ -344,10 +221,79 @@ async fn plain(api: &Api, command: Command) -> Result<CommandOutput, ClientError
         Command::Move { upstream, position, registry } => {
             lookup_order::move_to(api, &upstream, position, registry.as_deref()).await?
         }
-        Command::Add { .. } | Command::Update { .. } | Command::Test { .. } | Command::Rules { .. } => {
-            unreachable!("these are tasks of their own")
+        Command::Add { name, upstream_url, registry, rules, no_test, sign_in, settings } => {
+            let connection = connection(upstream_url, sign_in, variable)?;
+            let rules = rules.iter().map(|text| rules::parse(text)).collect::<Result<Vec<_>, _>>()?;
+            let fields = UpstreamSpec { rules: Some(rules), ..settings.fields(Some(name), connection)? };
+            let fields = add::complete(fields)?;
+            let (created, note) = add::run(api, registry.as_deref(), &fields, no_test).await?;
+            shown(api, created).await?.and(&note)
         }
-    })
+        Command::Update { upstream, name, upstream_url, sign_in, settings } => {
+            let mut fields = settings.fields(name, connection_update(upstream_url, sign_in, variable)?)?;
+            if fields == UpstreamSpec::default() {
+                return Err(InputError::NoChange("upstream update").into());
+            }
+            let upstream = own_upstream(api, &upstream).await?;
+            let credentials = &mut fields.common.connection;
+            if credentials.password.is_some() && credentials.username.is_none() {
+                let stored: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
+                credentials.username =
+                    Some(stored.common.username.clone().ok_or_else(|| ClientError::NoUsername(upstream.to_string()))?);
+            }
+            let request = v1::UPDATE_UPSTREAM.id(upstream.id).fields(&fields);
+            let changed = api.call(format!("change upstream {upstream}"), request).await?;
+            let reason = match (&changed.failure, &fields.common.connection.password) {
+                (Some(_), _) => "The failure is from before this change.",
+                (None, Some(_)) => "The new credentials were not tested.",
+                (None, None) => "",
+            };
+            let next = format!("{reason} Next: roadstead upstream test {}\n", shell_word(&changed.common.name));
+            shown(api, changed).await?.and(if reason.is_empty() { "" } else { &next })
+        }
+        Command::Test { upstream, upstream_url, sign_in } => {
+            let connection = connection(upstream_url, sign_in, variable)?;
+            let upstream = own_upstream(api, &upstream).await?;
+            let fields = ConnectionTestFields { connection, details: Some(true), ..ConnectionTestFields::default() };
+            let test = api
+                .call(format!("test upstream {upstream}"), v4::TEST_UPSTREAM.id(upstream.id).fields(&fields))
+                .await?;
+            let error = add::failure(&test);
+            let layers = match test.details.as_ref().and_then(|details| details.layer_host.as_ref()) {
+                Some(host) => format!("Its layers arrive from {}.", cell(host)),
+                None => {
+                    "Its layers were not tested, and may be on another host: pull an image, and test again.".to_owned()
+                }
+            };
+            let text = if test.success {
+                format!("The connection to upstream {upstream} works.\n{layers}\n")
+            } else {
+                String::new()
+            };
+            say(CommandOutput::new(text, test.into_json()));
+            return match error {
+                None => Ok(()),
+                Some(error) if error.starts_with(roadstead_api::LAYERS_BLOCKED) => {
+                    Err(ClientError::LayersBlocked(error))
+                }
+                Some(error) => Err(ClientError::ConnectionTest(error)),
+            };
+        }
+        Command::Rules { upstream, set, clear: false } if set.is_empty() => {
+            let upstream = identify::<FullUpstream>(api, &upstream).await?;
+            let action = format!("show the rules of upstream {upstream}");
+            rules::output(api.list(action, v1::LIST_RULES.id(upstream.id)).await?)
+        }
+        Command::Rules { upstream, set, .. } => {
+            let rules = set.iter().map(|text| rules::parse(text)).collect::<Result<Vec<_>, _>>()?;
+            let upstream = own_upstream(api, &upstream).await?;
+            let action = format!("replace the rules of upstream {upstream}");
+            let list = RuleList { rules, if_updated_at: None };
+            rules::output(api.call(action, v1::REPLACE_RULES.id(upstream.id).fields(&list)).await?)
+        }
+    };
+    say(output);
+    Ok(())
 }
 
 async fn shown(api: &Api, upstream: Received<FullUpstream>) -> Result<CommandOutput, ClientError> {

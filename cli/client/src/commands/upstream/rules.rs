@@ -1,15 +1,12 @@
-//! Rules of an upstream as text, such as `deny internal/**`, and in files.
-
-use std::path::{Path, PathBuf};
+//! `roadstead upstream rules`: the rules that allow or deny an upstream's images, written as text such as
+//! `deny internal/**`.
 
 use roadstead_api::Rule;
-use roadstead_api::schema::without_unknown_keys;
 use roadstead_cli_common::api::Received;
 use roadstead_cli_common::text_forms::shown;
-use roadstead_proto::configuration::rule::{self as domain, RuleTextError};
-use serde::Deserialize;
+use roadstead_proto::configuration::rule as domain;
 
-use crate::error::PlanError;
+use crate::error::InputError;
 use crate::output::{Column, CommandOutput, cell, optional, rows};
 
 pub(crate) const LONG_ABOUT: &str = "\
@@ -20,47 +17,10 @@ any characters. The most specific rule that matches decides. If there is an `all
 
 `roadstead rule` has the rules of a registry, which can also name teams and dates, and replace images.";
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct RulesFile {
-    #[serde(default, rename = "rule", deserialize_with = "without_unknown_keys")]
-    rules: Vec<Rule>,
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum RuleError {
-    #[error("`{0}` {1}")]
-    Text(String, RuleTextError),
-    #[error("cannot read the rules from {}", path.display())]
-    Read { path: PathBuf, source: std::io::Error },
-    /// The content is invalid.
-    #[error("{}: {reason}", path.display())]
-    File { path: PathBuf, reason: String },
-}
-
-impl From<RuleError> for PlanError {
-    fn from(error: RuleError) -> Self {
-        Self::Command(error.into())
-    }
-}
-
 /// Parses a rule such as `deny internal/**`.
-pub(crate) fn parse(text: &str) -> Result<Rule, RuleError> {
-    let rule: domain::Rule = text.parse().map_err(|error| RuleError::Text(shown(text), error))?;
+pub(crate) fn parse(text: &str) -> Result<Rule, InputError> {
+    let rule: domain::Rule = text.parse().map_err(|error| InputError::Rule(shown(text), error))?;
     Ok(Rule::from(&rule))
-}
-
-/// Reads the `[[rule]]` tables of a file.
-pub(crate) fn read(path: &Path) -> Result<Vec<Rule>, RuleError> {
-    let text = std::fs::read_to_string(path).map_err(|source| RuleError::Read { path: path.to_owned(), source })?;
-    let invalid = |reason| RuleError::File { path: path.to_owned(), reason };
-    let file: RulesFile = toml::from_str(&text).map_err(|error| invalid(shown(error.message())))?;
-    checked(&file.rules).map_err(invalid)
-}
-
-/// Validates rules and returns them as the server will show them.
-fn checked(rules: &[Rule]) -> Result<Vec<Rule>, String> {
-    Ok(Rule::list(&Rule::parse(rules).map_err(|error| error.to_string())?))
 }
 
 pub(crate) fn output(rules: Received<Vec<Rule>>) -> CommandOutput {
@@ -96,16 +56,5 @@ mod tests {
             );
             assert!(chart.contains(&format!("\"{field}\":")), "the chart lacks {field}");
         }
-    }
-
-    #[test]
-    fn files_are_strict() {
-        let read = |text: &str| toml::from_str::<RulesFile>(text).map(|file| file.rules.len());
-        assert_eq!(read("[[rule]]\neffect = 'deny'\nimage = 'a'").unwrap(), 1);
-        assert_eq!(read("").unwrap(), 0);
-        let unknown = read("[[rule]]\neffect = 'deny'\nimage = 'a'\ncolour = 'red'").unwrap_err();
-        assert_eq!(unknown.message(), "unknown field `colour`");
-        let invalid = read("[[rule]]\neffect = 'ask'\nimage = 'a'").unwrap_err();
-        assert!(invalid.message().contains("unknown variant `ask`"), "{invalid}");
     }
 }

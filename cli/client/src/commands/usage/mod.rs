@@ -1,4 +1,4 @@
-//! `roadstead usage`.
+//! `roadstead usage`: reports on savings, traffic, pull limits, upstream faults and refused pulls.
 
 mod tables;
 
@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use roadstead_api::{
     DEFAULT_PRICE_PER_GB, FullRegistry, FullUpstream, GroupName, Request, SavingsQuery, Time, TrafficFilter,
-    TrafficGrouping, TrafficQuery, TrafficStep, v1,
+    TrafficGrouping, v1,
 };
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
@@ -17,8 +17,6 @@ use crate::error::ClientError;
 use crate::find;
 use crate::names::Names;
 use crate::output::CommandOutput;
-
-const DAY: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -33,23 +31,8 @@ pub enum Command {
         #[command(flatten)]
         filter: FilterFlags,
     },
-    /// Show pulls, bytes and upstream requests for each of the last 30 days, or for the hours of the last day
-    OverTime {
-        /// The length of a period; hours and half hours are kept for 40 days
-        #[arg(long, value_name = "PERIOD", default_value = "day", value_parser = named(TrafficStep::ALL, TrafficStep::name))]
-        step: TrafficStep,
-        /// Divide each period by this
-        #[arg(long, value_name = "OBJECT", value_parser = named(TrafficGrouping::ALL, TrafficGrouping::name))]
-        by: Option<TrafficGrouping>,
-        #[command(flatten)]
-        filter: FilterFlags,
-    },
     /// Show who caused manifest downloads in the last 6 hours, which count against the pull limit of an upstream
     PullLimit(FilterFlags),
-    /// Show the half hours of the last day in which an upstream failed
-    Faults(FilterFlags),
-    /// Show how many pulls each rule has refused in the last 30 days
-    Rules(FilterFlags),
 }
 
 #[derive(Debug, clap::Args)]
@@ -72,17 +55,6 @@ pub struct FilterFlags {
 }
 
 impl FilterFlags {
-    /// Without `--from`, selects the day before the end.
-    fn of_one_day(self) -> Self {
-        let end = match self.to.as_deref() {
-            // A date is the day itself.
-            Some(date) if !date.contains(':') => return Self { from: self.from.clone().or(self.to.clone()), ..self },
-            Some(time) => Time::parse(time).map_or(UNIX_EPOCH, |at| UNIX_EPOCH + Duration::from_millis(at.0)),
-            None => SystemTime::now(),
-        };
-        Self { from: self.from.or_else(|| Some(before(end, DAY))), ..self }
-    }
-
     pub(super) async fn resolve(self, api: &Api) -> Result<TrafficFilter, ClientError> {
         let group_id = self.group.as_deref().map(GroupName::from);
         let mut filter = TrafficFilter { from: self.from, to: self.to, group_id, ..TrafficFilter::default() };
@@ -96,7 +68,7 @@ impl FilterFlags {
     }
 }
 
-/// A time in the form that the API takes.
+/// Parses the value of `--from` or `--to`. A duration such as `7d` is converted to the time that long ago.
 fn time(text: &str) -> Result<String, &'static str> {
     match text.parse() {
         Ok(DurationText(ago)) => Ok(before(SystemTime::now(), ago)),
@@ -117,27 +89,8 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
             let query = SavingsQuery { filter, group_by: Some(by), price_per_gb: Some(price_per_gb) };
             ask(api, v1::SHOW_SAVINGS.fields(&query), |savings, names| tables::savings(savings, by, names)).await
         }
-        Command::OverTime { step, by, filter } => {
-            let filter =
-                if matches!(step, TrafficStep::HalfHour | TrafficStep::Hour) { filter.of_one_day() } else { filter };
-            let filter = filter.resolve(api).await?;
-            let query = TrafficQuery { filter, step: Some(step), group_by: by, only_faults: None };
-            ask(api, v1::SHOW_TRAFFIC.fields(&query), |traffic, names| tables::over_time(traffic, by, names)).await
-        }
         Command::PullLimit(filter) => {
             ask(api, v1::SHOW_PULL_LIMIT_USE.fields(&filter.resolve(api).await?), tables::pull_limit).await
-        }
-        Command::Faults(filter) => {
-            let query = TrafficQuery {
-                filter: filter.of_one_day().resolve(api).await?,
-                step: Some(TrafficStep::HalfHour),
-                group_by: Some(TrafficGrouping::Upstream),
-                only_faults: Some(true),
-            };
-            ask(api, v1::SHOW_TRAFFIC.fields(&query), tables::faults).await
-        }
-        Command::Rules(filter) => {
-            ask(api, v1::SHOW_REFUSALS.fields(&filter.resolve(api).await?), tables::refusals).await
         }
     }
 }
@@ -148,26 +101,13 @@ async fn ask<T: DeserializeOwned>(
     text: impl Fn(&T, &Names) -> String,
 ) -> Result<CommandOutput, ClientError> {
     let answer = api.call("show the usage", request).await?;
-    let names = Names::of_groups(api).await?.with_registries(api).await?.with_upstreams(api).await?;
+    let names = Names::load(api).await?;
     Ok(CommandOutput::new(text(&answer, &names), answer.into_json()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn one_day_ends_with_the_end_of_the_filter() {
-        for (from, to, start) in [
-            (None, "2026-11-02", "2026-11-02"),
-            (None, "2026-11-02T08:00:00Z", "2026-11-01T08:00:00Z"),
-            (Some("2026-10-01"), "2026-11-02", "2026-10-01"),
-        ] {
-            let from = from.map(str::to_owned);
-            let filter = FilterFlags { from, to: Some(to.to_owned()), group: None, registry: None, upstream: None };
-            assert_eq!(filter.of_one_day().from.as_deref(), Some(start));
-        }
-    }
 
     #[test]
     fn a_time_is_a_date_a_time_or_a_duration() {

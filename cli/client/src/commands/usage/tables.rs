@@ -1,12 +1,10 @@
-//! The answers of `roadstead usage`: a sentence, and a table.
-
-use std::collections::BTreeSet;
+//! Renders the reports of `roadstead usage`. Each has a summary sentence and a table.
 
 use roadstead_api::{
-    ManifestDownloads, PullLimitUse, Refusals, RefusedPulls, Saved, Savings, Time, Traffic, TrafficGrouping,
-    TrafficOwner, TrafficPeriod, TrafficSpan,
+    ManifestDownloads, PullLimitUse, Saved, Savings, Time, TrafficGrouping, TrafficOwner, TrafficSpan,
 };
 use roadstead_cli_common::text_forms::{UNKNOWN, aligned};
+use roadstead_proto::text::counted;
 
 use crate::names::{NamedColumn, Names};
 use crate::output::{cell, rows, size, time};
@@ -46,30 +44,6 @@ pub(crate) fn savings(savings: &Savings, by: TrafficGrouping, names: &Names) -> 
     answer(&sentence, &savings.span, &aligned(&head, lines))
 }
 
-pub(crate) fn over_time(traffic: &Traffic, by: Option<TrafficGrouping>, names: &Names) -> String {
-    let total = |count: fn(&TrafficPeriod) -> u64| traffic.periods.iter().map(count).fold(0, u64::saturating_add);
-    let sentence = format!(
-        "Clients received {} in {}, and upstreams sent {} for {}",
-        size(total(|period| period.served_bytes)),
-        counted(total(|period| period.pulls), "pull", "pulls"),
-        size(total(|period| period.downloaded_bytes)),
-        counted(total(|period| period.upstream_requests), "request", "requests"),
-    );
-    let by_name = by.map(|by| by.name().to_uppercase());
-    let mut head = vec!["FROM"];
-    head.extend(by_name.as_deref());
-    head.extend(["PULLS", "HITS", "FAILED", "REFUSED", "SERVED", "DOWNLOADED", "UPSTREAM REQUESTS", "FAULTS"]);
-    let lines = traffic.periods.iter().map(|period| {
-        let mut line = vec![minute(&period.start)];
-        line.extend(by.map(|by| owner(&period.owner, by, names)));
-        line.extend([period.pulls, period.hits, period.failed_pulls, period.refused_pulls].map(cell));
-        line.extend([period.served_bytes, period.downloaded_bytes].map(size));
-        line.extend([period.upstream_requests, period.upstream_faults].map(cell));
-        line
-    });
-    answer(&sentence, &traffic.span, &aligned(&head, lines))
-}
-
 pub(crate) fn pull_limit(limit: &PullLimitUse, names: &Names) -> String {
     let columns: [NamedColumn<ManifestDownloads>; 4] = [
         ("MANIFESTS", |account, _| cell(account.manifest_downloads)),
@@ -86,7 +60,7 @@ pub(crate) fn pull_limit(limit: &PullLimitUse, names: &Names) -> String {
                 "{} caused {} of {} from upstream `{}`",
                 account_name(most),
                 most.manifest_downloads,
-                counted(total, "manifest download", "manifest downloads"),
+                counted(total, "manifest download"),
                 upstream(most.upstream_id, names)
             )
         }
@@ -94,38 +68,8 @@ pub(crate) fn pull_limit(limit: &PullLimitUse, names: &Names) -> String {
     answer(&sentence, &limit.span, &rows(&names.columns(&columns), &limit.accounts))
 }
 
-pub(crate) fn faults(traffic: &Traffic, names: &Names) -> String {
-    let columns: [NamedColumn<TrafficPeriod>; 5] = [
-        ("FROM", |period, _| minute(&period.start)),
-        ("UPSTREAM", |period, names| upstream(period.owner.upstream_id, names)),
-        ("REQUESTS", |period, _| cell(period.upstream_requests)),
-        ("FAULTS", |period, _| cell(period.upstream_faults)),
-        ("NOT SENT", |period, _| cell(period.paused_requests)),
-    ];
-    let upstreams: BTreeSet<_> = traffic.periods.iter().map(|period| period.owner.upstream_id).collect();
-    let half_hours: BTreeSet<_> = traffic.periods.iter().map(|period| period.start.as_str()).collect();
-    let half_hours = counted(half_hours.len() as u64, "half hour", "half hours");
-    let sentence = match (upstreams.first(), upstreams.len()) {
-        (None, _) => "No upstream failed for the registries that this token sees".to_owned(),
-        (Some(id), 1) => format!("Upstream `{}` failed in {half_hours}", upstream(*id, names)),
-        (_, number) => format!("{number} upstreams failed in {half_hours}"),
-    };
-    answer(&sentence, &traffic.span, &rows(&names.columns(&columns), &traffic.periods))
-}
-
-pub(crate) fn refusals(refusals: &Refusals, names: &Names) -> String {
-    let columns: [NamedColumn<RefusedPulls>; 4] = [
-        ("REFUSED", |rule, _| cell(rule.refused_pulls)),
-        ("REGISTRY", |rule, names| owner(&rule.owner, TrafficGrouping::Registry, names)),
-        ("UPSTREAM", |rule, names| upstream(rule.owner.upstream_id, names)),
-        ("RULE", |rule, _| cell(rule.rule.as_deref().unwrap_or("other rules"))),
-    ];
-    let total = refusals.rules.iter().map(|rule| rule.refused_pulls).fold(0, u64::saturating_add);
-    let sentence = format!("Rules refused {}", counted(total, "pull", "pulls"));
-    answer(&sentence, &refusals.span, &rows(&names.columns(&columns), &refusals.rules))
-}
-
-/// Ends the sentence with the time span, and adds the table unless it has only its heading.
+/// Assembles a report: the summary `sentence`, completed with "between FROM and TO UTC", and then `table`, unless the
+/// table has no rows.
 fn answer(sentence: &str, span: &TrafficSpan, table: &str) -> String {
     let mut text = format!("{sentence} between {} and {} UTC.\n", minute(&span.from), minute(&span.to));
     if table.lines().nth(1).is_some() {
@@ -159,10 +103,6 @@ fn account_name(account: &ManifestDownloads) -> String {
 
 fn minute(at: &Time) -> String {
     time(at).chars().take("2026-11-27 08:00".len()).collect()
-}
-
-fn counted(number: u64, one: &str, several: &str) -> String {
-    format!("{number} {}", if number == 1 { one } else { several })
 }
 
 fn signed_size(bytes: i64) -> String {

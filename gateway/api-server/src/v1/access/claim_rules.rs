@@ -1,4 +1,5 @@
-//! Claim rules: which ID tokens of a provider are accepted, and with which group and role: I2.
+//! The handlers for claim rules, which decide which ID tokens of a provider are accepted, and with which group and
+//! role.
 
 use roadstead_api::{ClaimRule, ClaimRuleSpec, v1};
 use roadstead_proto::configuration::Configuration;
@@ -11,9 +12,9 @@ use crate::call::{Call, find_group};
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
-use crate::v4::registries::unexpected;
 
-/// Most claim rules of one provider by default. Each rule is tried when a job signs in.
+/// The maximum number of rules that match the ID token claims of one provider. Each rule is tried when a CI job signs
+/// in.
 const CLAIM_RULES_PER_PROVIDER: usize = 200;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -44,25 +45,21 @@ fn find(configuration: &Configuration, id: ClaimRuleId) -> Result<&identity_prov
 }
 
 async fn list(call: Call) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     let configuration = call.configuration().await?;
     Reply::json(&configuration.claim_rules.iter().map(ClaimRule::from).collect::<Vec<_>>())
 }
 
 async fn show(call: Call) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     let id = ClaimRuleId(call.id());
     Reply::json(&ClaimRule::from(find(&call.configuration().await?, id)?))
 }
 
 async fn create(call: Call, fields: ClaimRuleSpec) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     let settings = settings(&fields, &call.configuration().await?)?;
     put(&call, None, settings).await
 }
 
 async fn replace(call: Call, fields: ClaimRuleSpec) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     let id = ClaimRuleId(call.id());
     let configuration = call.configuration().await?;
     find(&configuration, id)?;
@@ -73,12 +70,11 @@ async fn replace(call: Call, fields: ClaimRuleSpec) -> Result<Reply, ApiError> {
 async fn put(call: &Call, id: Option<ClaimRuleId>, settings: ClaimRuleSettings) -> Result<Reply, ApiError> {
     let at_most = CLAIM_RULES_PER_PROVIDER;
     let (outcome, configuration) = call.change(Command::PutClaimRule { id, settings, at_most }).await?;
-    let Outcome::ClaimRulePut(id) = outcome else { return Err(unexpected(&outcome)) };
+    let Outcome::ClaimRulePut(id) = outcome else { return Err(ApiError::unexpected(&outcome)) };
     Reply::json(&ClaimRule::from(find(&configuration, id)?))
 }
 
 async fn delete(call: Call) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     call.change(Command::DeleteClaimRule(ClaimRuleId(call.id()))).await?;
     Ok(Reply::empty())
 }

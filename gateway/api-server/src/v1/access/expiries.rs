@@ -1,10 +1,10 @@
-//! Certificates and tokens that expire: E1.
+//! Lists the expiry dates of certificates and tokens.
 
 use roadstead_api::{Expiry, v1};
-use roadstead_base::telemetry::expiry::Expiring;
-use roadstead_cache::upkeep::expiry_watch;
+use roadstead_base::telemetry::expiry_warnings::Expiring;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::token::Role;
+use roadstead_upkeep::expiry_watch;
 
 use crate::call::AccessCall;
 use crate::error::ApiError;
@@ -21,7 +21,8 @@ async fn list(call: AccessCall) -> Result<Reply, ApiError> {
     let caller = &call.caller;
     let is_visible = |expiring: &Expiring| match expiring {
         _ if caller.role == Role::Admin => true,
-        // Clients receive this chain anyway. The names of other files contain hosts of other groups.
+        // Of the certificate files, every caller may see the server's, because clients receive that certificate anyway.
+        // Only admins see the rest, as their names can contain the hosts of other groups' upstreams.
         Expiring::File(name) => name == "server",
         Expiring::UpstreamCa { group, .. } => caller.can_see(*group),
         Expiring::Token { name, group, .. } => {

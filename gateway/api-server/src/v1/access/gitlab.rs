@@ -1,11 +1,11 @@
-//! The GitLab instance whose job tokens are accepted: I3.
+//! The handlers for the GitLab instance whose CI job tokens are accepted.
 
 use roadstead_api::{self as api, GitLab, GitLabChange, RuleChanges, v1};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::metadata::command::Command;
 
 use crate::audited_values::group_path;
-use crate::call::{AccessCall, find_group};
+use crate::call::{AccessCall, ChangeOptions, find_group};
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
@@ -23,12 +23,10 @@ fn shown(configuration: &Configuration) -> Result<Reply, ApiError> {
 }
 
 async fn show(call: AccessCall) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     shown(&call.configuration().await?)
 }
 
 async fn replace(call: AccessCall, GitLabChange { settings, if_updated_at }: GitLabChange) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     let _exclusive = call.services.gitlab_change.lock().await;
     let configuration = call.configuration().await?;
     let stored = configuration.gitlab.as_ref();
@@ -45,12 +43,11 @@ async fn replace(call: AccessCall, GitLabChange { settings, if_updated_at }: Git
     );
     let command = Command::PutGitLab { url, rules };
     call.refuse_if_changed(&command, if_updated_at.as_ref(), stored.map(|instance| instance.updated_at)).await?;
-    let (_, configuration) = call.change_rules(command, changes).await?;
+    let (_, configuration) = call.change_with(command, ChangeOptions { rules: changes, ..Default::default() }).await?;
     shown(&configuration)
 }
 
 async fn delete(call: AccessCall) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     call.change(Command::DeleteGitLab).await?;
     Ok(Reply::empty())
 }

@@ -1,4 +1,4 @@
-//! Identity providers whose ID tokens are accepted: I1.
+//! The handlers for the identity providers whose ID tokens are accepted.
 
 use roadstead_api::{IdentityProvider, IdentityProviderSpec, v1};
 use roadstead_proto::configuration::Configuration;
@@ -12,7 +12,6 @@ use crate::call::Call;
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
-use crate::v4::registries::unexpected;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -32,24 +31,20 @@ fn find(
 }
 
 async fn list(call: Call) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     let configuration = call.configuration().await?;
     Reply::json(&configuration.identity_providers.iter().map(IdentityProvider::from).collect::<Vec<_>>())
 }
 
 async fn show(call: Call) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     let id = IdentityProviderId(call.id());
     Reply::json(&IdentityProvider::from(find(&call.configuration().await?, id)?))
 }
 
 async fn create(call: Call, fields: IdentityProviderSpec) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     put(&call, None, &fields).await
 }
 
 async fn replace(call: Call, fields: IdentityProviderSpec) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     let id = IdentityProviderId(call.id());
     find(&call.configuration().await?, id)?;
     put(&call, Some(id), &fields).await
@@ -59,12 +54,11 @@ async fn put(call: &Call, id: Option<IdentityProviderId>, fields: &IdentityProvi
     let settings = fields.parsed()?;
     let at_most = limits::IDENTITY_PROVIDERS_MAX;
     let (outcome, configuration) = call.change(Command::PutIdentityProvider { id, settings, at_most }).await?;
-    let Outcome::IdentityProviderPut(id) = outcome else { return Err(unexpected(&outcome)) };
+    let Outcome::IdentityProviderPut(id) = outcome else { return Err(ApiError::unexpected(&outcome)) };
     Reply::json(&IdentityProvider::from(find(&configuration, id)?))
 }
 
 async fn delete(call: Call) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     call.change(Command::DeleteIdentityProvider(IdentityProviderId(call.id()))).await?;
     Ok(Reply::empty())
 }

@@ -1,11 +1,12 @@
-//! The handlers for groups, tokens, keys, and the sign-in of CI jobs. `roadstead_access::authentication` applies what they store.
+//! The handlers that manage groups, tokens, keys, and the sign-in settings for CI jobs.
+//! `roadstead_access::authentication` uses these settings to authenticate requests.
 
 mod claim_rules;
 mod expiries;
 mod gitlab;
 mod groups;
 mod identity_providers;
-mod secrets;
+mod secret_key_rotation;
 mod signing_keys;
 mod tokens;
 mod whoami;
@@ -19,12 +20,10 @@ pub(super) fn routes() -> Vec<Route> {
         tokens::routes(),
         expiries::routes(),
         signing_keys::routes(),
-        secrets::routes(),
+        secret_key_rotation::routes(),
         identity_providers::routes(),
         claim_rules::routes(),
         gitlab::routes(),
     ]
-    .into_iter()
-    .flatten()
-    .collect()
+    .concat()
 }

@@ -1,8 +1,8 @@
-//! Keys that sign Roadstead's own short-lived JWTs: K1 to K3.
+//! The handlers that list, add and retire (deactivate) the keys that sign Roadstead's own short-lived JWTs.
 
 use roadstead_api::{SigningKey, Time, v1};
 use roadstead_base::secrets::encryption::Purpose;
-use roadstead_base::secrets::jwt_algorithms;
+use roadstead_base::secrets::jwt_crypto;
 use roadstead_proto::configuration::registry::SigningKeyId;
 use roadstead_proto::configuration::{Configuration, token};
 use roadstead_proto::metadata::command::Command;
@@ -12,7 +12,6 @@ use crate::call::AccessCall;
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
-use crate::v4::registries::unexpected;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -22,7 +21,7 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// The newest key that is not retired.
+/// The ID of the key that signs new JWTs: the newest key that is still active.
 fn current(configuration: &Configuration) -> Option<SigningKeyId> {
     let keys = configuration.signing_keys.iter().filter(|key| key.retired_at.is_none());
     keys.map(|key| key.id).max()
@@ -38,7 +37,6 @@ fn body(configuration: &Configuration, key: &token::SigningKey) -> SigningKey {
 }
 
 async fn list(call: AccessCall) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     let configuration = call.configuration().await?;
     let keys = configuration.signing_keys.iter().map(|key| body(&configuration, key));
     Reply::json(&keys.collect::<Vec<_>>())
@@ -46,16 +44,16 @@ async fn list(call: AccessCall) -> Result<Reply, ApiError> {
 
 /// Adds a key. Retries once if another client added one at the same time.
 async fn add(call: &AccessCall) -> Result<(SigningKeyId, Configuration), ApiError> {
-    let made = jwt_algorithms::make().map_err(|error| ApiError::Internal(error.to_string()))?;
+    let made = jwt_crypto::make().map_err(ApiError::internal)?;
     let sealed = call.services.keyring.seal(Purpose::SigningKey, &made.private);
-    let sealed = sealed.map_err(|error| ApiError::Internal(error.to_string()))?;
+    let sealed = sealed.map_err(ApiError::internal)?;
     let mut is_first = true;
     loop {
         let newest = call.configuration().await?.signing_keys.iter().map(|key| key.id).max();
         let command = Command::AddSigningKey { sealed: sealed.clone(), public: made.public, newest };
         match call.change(command).await {
             Ok((Outcome::SigningKeyAdded(id), configuration)) => return Ok((id, configuration)),
-            Ok((outcome, _)) => return Err(unexpected(&outcome)),
+            Ok((outcome, _)) => return Err(ApiError::unexpected(&outcome)),
             Err(ApiError::Changed) if is_first => is_first = false,
             Err(error) => return Err(error),
         }
@@ -63,19 +61,17 @@ async fn add(call: &AccessCall) -> Result<(SigningKeyId, Configuration), ApiErro
 }
 
 async fn create(call: AccessCall) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     let (id, configuration) = add(&call).await?;
     let key = configuration.signing_keys.iter().find(|key| key.id == id).ok_or(ApiError::NotFound)?;
     Reply::json(&body(&configuration, key))
 }
 
 async fn retire(call: AccessCall) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     let id = SigningKeyId(call.id());
     let configuration = call.configuration().await?;
     let key = configuration.signing_keys.iter().find(|key| key.id == id).ok_or(ApiError::NotFound)?;
     let is_last = configuration.signing_keys.iter().filter(|key| key.retired_at.is_none()).count() == 1;
-    // Without an active signing key, all sign-ins would fail.
+    // A new key is added before the last active key is retired, because all sign-ins fail without an active key.
     if key.retired_at.is_none() && is_last {
         add(&call).await?;
     }

@@ -1,4 +1,4 @@
-//! Tokens: T1 to T6.
+//! The handlers that list, create, show and revoke tokens, issue short-lived login tokens, and rotate the admin token.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ use crate::call::{Call, find_group};
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
+use crate::services::newest_available;
 use crate::v1::listed_group;
-use crate::v4::registries::unexpected;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -33,15 +33,13 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn list(call: Call, query: GroupQuery) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     let group = listed_group(&call, &call.configuration().await?, query.group_id.as_ref())?;
-    let tokens = call.common.tokens(group).await?;
+    let tokens = newest_available(|read| call.common.meta.tokens(group, read)).await?;
     call.page_of(&tokens, |view| Token::new(&view.token, view.last_used_at))
 }
 
 async fn show(call: Call) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
-    let tokens = call.common.tokens(None).await?;
+    let tokens = newest_available(|read| call.common.meta.tokens(None, read)).await?;
     let view = tokens.iter().find(|view| view.token.id == TokenId(call.id())).ok_or(ApiError::NotFound)?;
     Reply::json(&Token::new(&view.token, view.last_used_at))
 }
@@ -66,7 +64,7 @@ fn expiry(fields: &TokenSpec, now: Timestamp) -> Result<Option<Timestamp>, ApiEr
 
 fn make() -> Result<Secret, ApiError> {
     let mut bytes = [0; 32];
-    getrandom::fill(&mut bytes).map_err(|error| ApiError::Internal(error.to_string()))?;
+    getrandom::fill(&mut bytes).map_err(ApiError::internal)?;
     Ok(Secret::new(format!("{TOKEN_PREFIX}{}", encode_hex(&bytes))))
 }
 
@@ -76,7 +74,6 @@ fn chosen(token: &Secret) -> Result<Secret, ApiError> {
 }
 
 async fn create(call: Call, fields: TokenSpec) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     let configuration = call.configuration().await?;
     let now = call.common.clock.now();
     let secret = fields.token.as_ref().map_or_else(make, chosen)?;
@@ -89,7 +86,7 @@ async fn create(call: Call, fields: TokenSpec) -> Result<Reply, ApiError> {
     };
     let mut tokens = configuration.tokens.iter();
     let same_name = tokens.find(|token| token.group == create.group && token.name == create.name.as_str());
-    // An expired token does not keep its name.
+    // An expired token with the same name is revoked, so that the name can be used again.
     if let Some(expired) = same_name.filter(|token| token.expires_at.is_some_and(|at| at <= now)) {
         match call.change(Command::RevokeToken(expired.id)).await {
             Ok(_) | Err(ApiError::NotFound) => {}
@@ -100,7 +97,6 @@ async fn create(call: Call, fields: TokenSpec) -> Result<Reply, ApiError> {
 }
 
 async fn rotate_admin(call: Call) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     let secret = make()?;
     store(&call, Command::SetAdminToken(TokenHash::of(secret.expose())), &secret).await
 }
@@ -108,14 +104,13 @@ async fn rotate_admin(call: Call) -> Result<Reply, ApiError> {
 /// Applies a command that creates a token, and answers with the token and its value.
 async fn store(call: &Call, command: Command, secret: &Secret) -> Result<Reply, ApiError> {
     let (outcome, configuration) = call.change(command).await?;
-    let Outcome::TokenCreated(id) = outcome else { return Err(unexpected(&outcome)) };
-    // Another admin may have revoked it already.
+    let Outcome::TokenCreated(id) = outcome else { return Err(ApiError::unexpected(&outcome)) };
+    // Another admin may already have revoked the new token.
     let token = configuration.tokens.iter().find(|token| token.id == id).ok_or(ApiError::NotFound)?;
     Reply::json(&NewToken { common: Token::new(token, None), token: secret.expose().to_owned() })
 }
 
 async fn revoke(call: Call) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     call.change(Command::RevokeToken(TokenId(call.id()))).await?;
     Ok(Reply::empty())
 }
@@ -125,7 +120,8 @@ async fn create_for_login(call: Call) -> Result<Reply, ApiError> {
     let caller = &call.caller;
     let now = call.common.clock.now();
     snapshots.wait_for_signing_key().await;
-    // GitLab does not say when a job will end.
+    // A GitLab job token has no known expiry. The JWT that is issued for it therefore gets the shorter of the two
+    // lifetimes, so that it does not long outlive the job.
     let is_endless_job = caller.token().is_none() && caller.ends_at().is_none();
     let longest = if is_endless_job { limits::JWT_LIFETIME } else { limits::LOGIN_TOKEN_LIFETIME };
     let lifetime = jwt::lifetime(longest, caller.ends_at(), now);
@@ -136,6 +132,6 @@ async fn create_for_login(call: Call) -> Result<Reply, ApiError> {
         scopes: None,
     };
     let token = jwt::issue(&snapshots.current().signing, &grant, lifetime, now);
-    let token = token.map_err(|error| ApiError::Internal(error.to_string()))?;
+    let token = token.map_err(ApiError::internal)?;
     Reply::json(&LoginToken { token: token.expose().to_owned(), expires_at: now.after(lifetime).into() })
 }

@@ -1,4 +1,4 @@
-//! The token or job that makes the call: W1.
+//! The handler that tells callers which token, CI job or person they are authenticated as.
 
 use roadstead_api::{Caller, Time, v1};
 
@@ -15,7 +15,7 @@ async fn show(call: Call) -> Result<Reply, ApiError> {
     let who = call.caller.name();
     let expires_at = call.caller.token().and_then(|token| token.expires_at);
     Reply::json(&Caller {
-        kind: who.kind.to_owned(),
+        kind: who.kind.label().to_owned(),
         name: who.name.to_owned(),
         subject: who.subject(),
         token_id: who.token.map(|id| id.0),

@@ -1,27 +1,26 @@
-//! The regions, gateways and nodes of the cluster (CL1).
+//! Reports the regions, gateways and nodes of the cluster.
 
 use futures::future::join_all;
 use roadstead_api::{Backups, Cluster, ClusterGateway, ClusterNode, Region, v1};
-use roadstead_base::metadata::{NodeProbe, NodeProbes};
-use roadstead_cache::upkeep::store_space::Marks;
-use roadstead_proto::cache::object::StorageQuery;
+use roadstead_metadata::{NodeProbe, NodeProbes};
 use roadstead_proto::configuration::registry::RegionId;
-use roadstead_proto::epoch::Revision;
 use roadstead_proto::metadata::fleet::FleetMember;
 use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::time::millis;
 use roadstead_rpc::pb::admin::v1::{NodeRole, NodeStatus};
+use roadstead_upkeep::store_space::Marks;
 
 use crate::call::DiagnosisCall;
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
+use crate::services::usage_query;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::new(v1::SHOW_CLUSTER, show)]
 }
 
 async fn show(call: DiagnosisCall) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     let fleet = call.services.session.fleet();
     let mut names: Vec<RegionId> = fleet.gateways.iter().map(|member| member.registration.region.clone()).collect();
     names.push(call.common.region.clone());
@@ -38,11 +37,6 @@ async fn show(call: DiagnosisCall) -> Result<Reply, ApiError> {
         nodes,
         wrong_clocks: fleet.wrong_clocks.iter().map(ToString::to_string).collect(),
     })
-}
-
-/// A query for the usage of a store, without the list of its retired objects.
-fn usage_query(region: RegionId) -> StorageQuery {
-    StorageQuery { region, after: Revision(u64::MAX - 1) }
 }
 
 async fn region(call: &DiagnosisCall, name: RegionId) -> Region {
@@ -78,7 +72,7 @@ fn gateway(member: &FleetMember) -> ClusterGateway {
         disk_bytes: report.map_or(0, |report| report.disk_bytes),
         disk_limit_bytes: report.and_then(|report| report.disk_limit_bytes),
         certificate_expires_at: report.and_then(|report| report.certificate_expires_at).map(Into::into),
-        last_report_ago_ms: u64::try_from(member.last_report_ago.as_millis()).unwrap_or(u64::MAX),
+        last_report_ago_ms: millis(member.last_report_ago),
     }
 }
 
@@ -87,9 +81,10 @@ async fn nodes(call: &DiagnosisCall) -> Vec<ClusterNode> {
     merged(client.probe_nodes(usage_query(call.common.region.clone())).await)
 }
 
-/// The members of the group, and the configured addresses that belong to none of them.
+/// The members of the raft group, followed by the configured node addresses that belong to no member.
 fn merged(NodeProbes { mut configured, group }: NodeProbes) -> Vec<ClusterNode> {
-    // A member may be configured under another address. An address without an answer may then be that of a silent member.
+    // This gateway may know a member by another address than the raft group does. A configured address that does not
+    // answer may then belong to a member that is down, and must not be listed as an additional node.
     let may_be_member = group.iter().any(|status| is_silent(status) && !configured.contains_key(&status.address));
     let newest = group.iter().filter_map(|status| status.applied).max().unwrap_or_default();
     let mut nodes: Vec<ClusterNode> =
@@ -102,7 +97,7 @@ fn merged(NodeProbes { mut configured, group }: NodeProbes) -> Vec<ClusterNode> 
             address,
             is_leader: probe.is_leader,
             lag: Some(newest - probe.revision.0),
-            response_ms: u64::try_from(probe.response_time.as_millis()).ok(),
+            response_ms: Some(millis(probe.response_time)),
             ..ClusterNode::default()
         },
         Err(error) => ClusterNode { address, error: Some(error), ..ClusterNode::default() },
@@ -131,7 +126,7 @@ fn member(status: &NodeStatus, probe: Option<Result<NodeProbe, String>>, newest:
             is_leader: status.role() == NodeRole::Leader && probe.is_none_or(|probe| probe.is_leader),
             problem,
             lag: Some(newest - status.applied.unwrap_or_default()),
-            response_ms: probe.and_then(|probe| u64::try_from(probe.response_time.as_millis()).ok()),
+            response_ms: probe.map(|probe| millis(probe.response_time)),
             ..node
         },
     }
@@ -140,6 +135,8 @@ fn member(status: &NodeStatus, probe: Option<Result<NodeProbe, String>>, newest:
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
+
+    use roadstead_proto::epoch::Revision;
 
     use super::*;
 

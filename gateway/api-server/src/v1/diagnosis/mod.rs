@@ -1,8 +1,7 @@
 //! The handlers that show what a gateway does now, and why a pull went as it did.
 
-pub(crate) mod activity;
 pub(crate) mod cluster;
 pub(crate) mod explain;
-pub(crate) mod recent_pulls;
+pub(crate) mod last_pull_and_deletion;
 mod story_outline;
-pub(crate) mod why;
+pub(crate) mod why_cause_and_visibility;

@@ -1,17 +1,22 @@
-//! Condenses the steps of a story to a few stages, each with a fact and its reasons (pure).
+//! Summarises the recorded steps of a failed or slow pull as a few stages, such as access, routing and fetch. Each
+//! stage has a result and its reasons. Does no I/O.
 
 use roadstead_api::Stage;
 use roadstead_base::telemetry::steps::{self, Topic};
 use roadstead_proto::records::story::{Step, Story};
+use roadstead_proto::text::sentence;
+use roadstead_proto::time::millis;
 
-/// The stages in the order of their results. `story` must have no details that the caller may not read.
+/// Summarises the record of a failed or slow pull (`story`) as one stage per topic, in chronological order. Details
+/// that the API's caller may not read must already be removed from `story`.
 pub(super) fn outline(story: &Story) -> Vec<Stage> {
     let about = |topic| story.steps.iter().filter(|step| steps::topic(step) == topic).collect::<Vec<_>>();
     let topics = [Topic::Access, Topic::Routing, Topic::Cache, Topic::Fetch, Topic::Response];
     let mut results: Vec<_> =
         topics.into_iter().filter_map(|topic| Some((topic, result(story, topic, &about(topic))?))).collect();
     results.sort_by_key(|(_, result)| story.steps.iter().rposition(|step| step == *result));
-    // Only a request that has access reaches the rules.
+    // Upstreams are selected only after a pull is authorised. If the record has routing steps but no step about access,
+    // access was therefore granted.
     let has_access = about(Topic::Access).is_empty() && !about(Topic::Routing).is_empty();
     let stages = results.into_iter().map(|(topic, result)| stage(story, result, &about(topic)));
     has_access.then(|| access(story)).into_iter().chain(stages).collect()
@@ -23,7 +28,8 @@ fn access(story: &Story) -> Stage {
     Stage { after_ms: 0, fact, reasons: vec![reason.to_owned()], cause: None }
 }
 
-/// The step that stands for all steps of a topic.
+/// Picks the step that best sums up one topic of a recorded pull. A step whose text is the summary of the whole pull is
+/// preferred. Otherwise it is the last step for `Topic::Fetch`, and the first step for any other topic.
 fn result<'a>(story: &Story, topic: Topic, all: &[&'a Step]) -> Option<&'a Step> {
     let usual = if topic == Topic::Fetch { all.last() } else { all.first() };
     all.iter().rfind(|step| step.text == story.summary).or(usual).copied()
@@ -46,14 +52,15 @@ fn stage(story: &Story, result: &Step, all: &[&Step]) -> Stage {
         reasons.extend(usual_reason(story, result).map(str::to_owned));
     }
     Stage {
-        after_ms: u64::try_from(result.after.as_millis()).unwrap_or(u64::MAX),
+        after_ms: millis(result.after),
         fact: fact.trim_end_matches('.').to_owned(),
         reasons,
         cause: result.cause.map(Into::into),
     }
 }
 
-/// A detail often only repeats its step, with another form of its first word.
+/// Returns the `detail` text of a step, unless the step's main text already contains it. The first word of the detail
+/// is ignored in this comparison, because the main text often has it in another grammatical form.
 fn new_detail(step: &Step) -> Option<&str> {
     step.detail
         .as_deref()
@@ -67,14 +74,4 @@ fn usual_reason(story: &Story, step: &Step) -> Option<&'static str> {
         (Topic::Response, 400..) => Some("A client that uses Roadstead as a mirror then tries its next registry."),
         _ => None,
     }
-}
-
-fn sentence(text: &str) -> String {
-    // The name of an image keeps its case.
-    let is_word = text.split(' ').next().is_some_and(|word| word.chars().all(char::is_alphabetic));
-    let mut text = text.to_owned();
-    if let Some(first) = text.get_mut(..1).filter(|_| is_word) {
-        first.make_ascii_uppercase();
-    }
-    if text.ends_with(['.', '?', '…']) { text } else { text + "." }
 }

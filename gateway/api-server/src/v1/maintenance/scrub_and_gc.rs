@@ -1,13 +1,11 @@
-//! Work on the object store that an admin starts: a garbage collection (ST2), a scrub (ST3), and a change of its owner (ST5).
+//! Work on the object store that an admin starts: garbage collection, a scrub (verification of all objects), and taking
+//! over a store that belongs to another cluster.
 
 use std::time::Duration;
 
 use roadstead_api::{DamagedObject, Garbage, GarbageFields, Scrub, v1};
-use roadstead_cache::upkeep::store_space::{ListedObjects, OwnerError, ScrubError};
-use roadstead_proto::cache::object::StorageQuery;
-use roadstead_proto::epoch::Revision;
 use roadstead_proto::metadata::MetaError;
-use roadstead_proto::metadata::query::Consistency;
+use roadstead_upkeep::store_space::{ListedObjects, OwnerError, ScrubError};
 
 use crate::audited_changes::taken_over;
 use crate::call::MaintenanceCall;
@@ -16,11 +14,12 @@ use crate::progress::{self, Progress};
 use crate::reply::Reply;
 use crate::router::Route;
 
-/// Age from which a requested garbage collection deletes objects that nothing refers to. In the background, they have to be older.
-const REQUESTED_AGE: Duration = Duration::from_secs(3600);
-/// Bytes per second that a scrub reads.
+/// A garbage collection that an admin requests deletes unreferenced objects that are at least this old. The periodic
+/// garbage collection has its own minimum age, which is normally higher.
+const REQUESTED_AGE: Duration = Duration::from_hours(1);
+/// The read rate of a scrub (the verification of all stored objects), in bytes per second.
 const SCRUB_RATE: u64 = 200_000_000;
-/// How long a garbage collection waits for objects that are still read.
+/// How long a garbage collection waits for clients to finish reading the objects that it wants to delete.
 const DELETION_WAIT: Duration = Duration::from_secs(10);
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -32,25 +31,22 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn take_over(call: MaintenanceCall) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     match call.services.scrubber.owner.take_over().await {
         Ok(()) => call.record(taken_over(&call.common.region), "ok".to_owned()).await,
         Err(OwnerError::Metadata(error)) => return Err(error.into()),
-        Err(_) => return Err(ApiError::Store),
+        Err(_) => return Err(ApiError::Unavailable("the object store is unreachable; try again later")),
     }
     Ok(Reply::empty())
 }
 
 async fn collect_garbage(call: MaintenanceCall, fields: GarbageFields) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
-    let end = call.until_end();
-    Ok(Reply::lines(progress::body_of(end, move |progress| async move {
+    Ok(progress::reply(call.until_end(), move |progress| async move {
         let last = match find_garbage(&call, &fields, &progress).await {
             Ok(garbage) => Garbage { is_complete: true, ..garbage },
             Err(error) => Garbage { error: Some(error.to_string()), ..Garbage::default() },
         };
         progress.send(&last).await;
-    })))
+    }))
 }
 
 async fn find_garbage(
@@ -69,38 +65,28 @@ async fn find_garbage(
     };
     let listed = call.services.scrubber.find_unknown(age, !is_dry_run, |listed| progress.report(&found(listed)));
     let mut garbage = found(listed.await?);
-    let count = async |garbage: &mut Garbage| {
-        let query = StorageQuery { region: call.common.region.clone(), after: Revision(u64::MAX - 1) };
-        let usage = call.common.meta.storage(&query, Consistency::Local).await?.usage;
-        garbage.reclaimable_bytes = usage.retired_bytes;
-        garbage.live_bytes = usage.live_bytes;
-        Ok::<_, MetaError>(())
-    };
-    count(&mut garbage).await?;
+    garbage.reclaimable_bytes = call.common.store_usage().await?.retired_bytes;
     let end = tokio::time::Instant::now() + DELETION_WAIT;
     while !is_dry_run && garbage.reclaimable_bytes > 0 && tokio::time::Instant::now() < end {
         progress.report(&garbage);
         tokio::time::sleep(Duration::from_millis(200)).await;
-        count(&mut garbage).await?;
+        garbage.reclaimable_bytes = call.common.store_usage().await?.retired_bytes;
     }
     Ok(garbage)
 }
 
 async fn scrub(call: MaintenanceCall) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
-    let end = call.until_end();
-    Ok(Reply::lines(progress::body_of(end, move |progress| async move {
+    Ok(progress::reply(call.until_end(), move |progress| async move {
         let last = match verify_all(&call, &progress).await {
             Ok(scrub) => Scrub { is_complete: scrub.error.is_none(), ..scrub },
             Err(error) => Scrub { error: Some(error.to_string()), ..Scrub::default() },
         };
         progress.send(&last).await;
-    })))
+    }))
 }
 
 async fn verify_all(call: &MaintenanceCall, progress: &Progress) -> Result<Scrub, MetaError> {
-    let query = StorageQuery { region: call.common.region.clone(), after: Revision(u64::MAX - 1) };
-    let total_bytes = call.common.meta.storage(&query, Consistency::Local).await?.usage.live_bytes;
+    let total_bytes = call.common.store_usage().await?.live_bytes;
     let mut scrub = Scrub { total_bytes, ..Scrub::default() };
     let mut after = None;
     loop {

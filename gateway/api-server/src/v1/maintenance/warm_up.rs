@@ -1,12 +1,12 @@
-//! Downloads images before a client pulls them, now (WU1) or regularly (WU2 to WU4).
+//! The handlers for warm-ups, which download images before a client pulls them, either now or on a schedule.
 
 use roadstead_access::authentication::Principal;
 use roadstead_api::{ScheduledWarmUp, WARM_UP_HOURS_DEFAULT, WarmUpFields, WarmUpSpec, WarmedImage, v1};
-use roadstead_cache::upkeep::warm_up_schedule::FAILURES_KEPT;
 use roadstead_cache::warm_up::{WarmUpError, WarmUpProgress, WarmUpRequest};
 use roadstead_proto::configuration::registry::{Registry, WarmUp};
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::metadata::command::{Command, UpdateRegistry};
+use roadstead_upkeep::warm_up_schedule::FAILURES_KEPT;
 use tracing::info;
 
 use crate::call::MaintenanceCall;
@@ -29,8 +29,7 @@ async fn download(call: MaintenanceCall, fields: WarmUpFields) -> Result<Reply, 
     let registry = call.registry(&configuration, call.id())?.id;
     call.common.snapshots.wait_for(configuration.revision).await;
     let platforms = fields.checked_platforms()?;
-    let end = call.until_end();
-    let body = progress::body_of(end, move |progress| async move {
+    Ok(progress::reply(call.until_end(), move |progress| async move {
         let warm_up = &call.services.warm_up;
         let request = WarmUpRequest {
             principal: &Principal::Authenticated(call.caller.clone()),
@@ -67,8 +66,7 @@ async fn download(call: MaintenanceCall, fields: WarmUpFields) -> Result<Reply, 
                 progress.send(&failed(name, &WarmUpError::Deleted)).await;
             }
         }
-    });
-    Ok(Reply::lines(body))
+    }))
 }
 
 fn warmed(image: &str, state: &WarmUpProgress, is_complete: bool) -> WarmedImage {
@@ -95,12 +93,11 @@ fn reply(registry: &Registry) -> Result<Reply, ApiError> {
 }
 
 async fn show(call: MaintenanceCall) -> Result<Reply, ApiError> {
-    let configuration = call.configuration().await?;
-    reply(&call.registry(&configuration, call.id())?)
+    reply(&call.registry_in_path().await?)
 }
 
 async fn change(call: &MaintenanceCall, warm_up: Option<WarmUp>) -> Result<Registry, ApiError> {
-    let registry = call.registry(&call.configuration().await?, call.id())?;
+    let registry = call.registry_in_path().await?;
     let update = UpdateRegistry { warm_up: Some(warm_up), ..UpdateRegistry::of(registry.id) };
     let (_, configuration) = call.change(Command::UpdateRegistry(update)).await?;
     call.registry(&configuration, registry.id.0)

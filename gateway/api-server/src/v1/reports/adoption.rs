@@ -1,21 +1,19 @@
-//! Reports on past pulls: the adoption of hardened images (AD1), and the trial of a rule (RU3, RU5).
+//! Reports on past pulls: the adoption of hardened images, and which pulls a proposed rule would have affected.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::{Stream, StreamExt as _};
-use roadstead_api::{Adoption, AdoptionQuery, RuleTrialQuery, UsageFormat, v1};
+use roadstead_api::{Adoption, AdoptionQuery, RuleTrial, RuleTrialQuery, UsageFormat, csv, v1};
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId};
-use roadstead_proto::configuration::rule::Rule;
+use roadstead_proto::configuration::rule::{Rule, RulesError};
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::day::Day;
 use roadstead_proto::records::statistics::{Series, StatisticsQuery};
 
-use super::usage::quoted;
 use crate::adoption::report::AdoptionReport;
-use crate::adoption::rule_trial::RuleTrialReport;
 use crate::adoption::rules;
 use crate::adoption::weeks::{self, WEEK_DAYS, WeekOfPulls};
 use crate::call::ReportCall;
@@ -23,11 +21,12 @@ use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::report_cache::{Count, CountSource};
 use crate::router::Route;
+use crate::rule_trial::RuleTrialReport;
 use crate::v1::listed_group;
 
 const WEEKS_DEFAULT: u32 = 4;
 const WEEKS_MAX: u32 = 53;
-/// Weeks that one report reads at the same time.
+/// How many statistics queries one report runs concurrently. Each query covers one week.
 const QUERIES_AT_ONCE: usize = 4;
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -39,7 +38,8 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn show(call: ReportCall, query: AdoptionQuery) -> Result<Reply, ApiError> {
-    // Read before the configuration, so that a report from an older one is not kept as current.
+    // The change counter is read before the configuration. Otherwise a report from an outdated configuration could be
+    // cached as current.
     let source = CountSource { changes: call.common.changes.load(Ordering::Relaxed), entries: Vec::new() };
     let configuration = call.configuration().await?;
     let mut group = listed_group(&call, &configuration, query.group_id.as_ref())?;
@@ -53,7 +53,7 @@ async fn show(call: ReportCall, query: AdoptionQuery) -> Result<Reply, ApiError>
     let key = (group, query.registry_id, days);
     let adoption = call.services.adoption_reports.get(key, source, call.caller.group, count, call.until_end()).await?;
     if query.format == Some(UsageFormat::Csv) {
-        return Ok(Reply::text(csv(&adoption).into_bytes(), "text/csv; charset=utf-8"));
+        return Ok(Reply::new(to_csv(&adoption), csv::MEDIA_TYPE));
     }
     Reply::json(&*adoption)
 }
@@ -91,43 +91,34 @@ async fn count(
 async fn try_rule(call: ReportCall, query: RuleTrialQuery) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let upstream = call.upstream(&configuration, call.id())?;
-    let rule: Rule = query.rule.parse().map_err(|error| ApiError::field("rule", error))?;
-    let days = within("days", query.days, WEEKS_DEFAULT * WEEK_DAYS, WEEKS_MAX * WEEK_DAYS)?;
-    let report = RuleTrialReport::new(&upstream, rule).map_err(|error| ApiError::field("rules", error))?;
     let group = (call.caller.role != Role::Admin).then_some(upstream.group);
-    let is_of_other_group = |id| {
-        configuration
-            .registries
-            .iter()
-            .any(|registry| registry.id == id && group.is_some_and(|own| own != registry.group))
-    };
-    let has_other_groups =
-        configuration.links.iter().any(|link| link.upstream == upstream.id && is_of_other_group(link.registry));
-    Reply::json(&with_pulls(&call, report, group, None, days).await?.finish(days, has_other_groups))
+    let trial = run_trial(&call, query, group, None, |rule| RuleTrialReport::new(&upstream, rule)).await?;
+    Reply::json(&RuleTrial { has_other_groups: group.is_some() && configuration.is_shared(&upstream), ..trial })
 }
 
 async fn try_registry_rule(call: ReportCall, query: RuleTrialQuery) -> Result<Reply, ApiError> {
-    let registry = call.registry(&call.configuration().await?, call.id())?;
-    let rule: Rule = query.rule.parse().map_err(|error| ApiError::field("rule", error))?;
-    let days = within("days", query.days, WEEKS_DEFAULT * WEEK_DAYS, WEEKS_MAX * WEEK_DAYS)?;
-    let report = RuleTrialReport::of_registry(&registry, rule, call.common.clock.now());
-    let report = report.map_err(|error| ApiError::field("rules", error))?;
-    Reply::json(&with_pulls(&call, report, Some(registry.group), Some(registry.id), days).await?.finish(days, false))
+    let registry = call.registry_in_path().await?;
+    let start = |rule| RuleTrialReport::of_registry(&registry, rule, call.common.clock.now());
+    Reply::json(&run_trial(&call, query, Some(registry.group), Some(registry.id), start).await?)
 }
 
-async fn with_pulls(
+/// Evaluates the proposed rule in `query` against the past pulls of a group or a registry, without applying it.
+async fn run_trial(
     call: &ReportCall,
-    mut report: RuleTrialReport,
+    query: RuleTrialQuery,
     group: Option<GroupId>,
     registry: Option<RegistryId>,
-    days: u32,
-) -> Result<RuleTrialReport, ApiError> {
+    start: impl FnOnce(Rule) -> Result<RuleTrialReport, RulesError>,
+) -> Result<RuleTrial, ApiError> {
+    let rule: Rule = query.rule.parse().map_err(|error| ApiError::field("rule", error))?;
+    let days = within("days", query.days, WEEKS_DEFAULT * WEEK_DAYS, WEEKS_MAX * WEEK_DAYS)?;
+    let mut report = start(rule).map_err(|error| ApiError::field("rules", error))?;
     let _slot = call.services.usage_reports.take(&call.caller.group).await;
     let mut weeks = read_weeks(call, Series::Images, group, registry, days).await;
     while let Some(week) = weeks.next().await {
         report.add(week?).await;
     }
-    Ok(report)
+    Ok(report.finish(days))
 }
 
 fn within(name: &'static str, number: Option<u64>, default: u32, most: u32) -> Result<u32, ApiError> {
@@ -135,7 +126,8 @@ fn within(name: &'static str, number: Option<u64>, default: u32, most: u32) -> R
     number.ok_or_else(|| ApiError::field(name, format_args!("must be 1 to {most}")))
 }
 
-/// The pulls of the last days, the newest week first. One query per week stays within the limit on scanned rows.
+/// Reads the pulls of the last `days` days, the newest week first. Each week is a separate query, so that no query
+/// exceeds the limit on scanned rows.
 pub(super) async fn read_weeks(
     call: &ReportCall,
     series: Series,
@@ -163,33 +155,30 @@ pub(super) async fn read_weeks(
     futures::stream::iter(weeks).map(read_week).buffered(QUERIES_AT_ONCE).boxed()
 }
 
-fn csv(adoption: &Adoption) -> String {
+fn to_csv(adoption: &Adoption) -> String {
     let mut text = "group_id,upstream_id,image,tag,counterpart_upstream_id,counterpart_image,counterpart_tag,team,principal,pulls,\
                     last_pulled_at,refused,registry_id,counterpart_is_newer,rule,rule_from\r\n"
         .to_owned();
     for image in &adoption.images {
         for one in &image.principals {
-            let fields = [
-                image.group_id.to_string(),
-                image.upstream_id.to_string(),
-                image.image.clone(),
-                image.tag.clone().unwrap_or_default(),
-                image.counterpart.upstream_id.to_string(),
-                image.counterpart.image.clone(),
-                image.counterpart.tag.clone(),
-                // A job chooses the name of its project, and spreadsheets evaluate a cell that begins with one of these.
-                quoted(one.team.trim_start_matches(['=', '+', '-', '@', ' '])),
-                quoted(&one.principal),
-                one.pulls.to_string(),
-                one.last_pulled_at.to_string(),
-                one.refused.to_string(),
-                image.registry_id.to_string(),
-                image.counterpart.is_newer.to_string(),
-                one.rule.as_ref().map(|rule| rule.effect.to_string()).unwrap_or_default(),
-                one.rule.as_ref().and_then(|rule| Some(rule.from.as_ref()?.to_string())).unwrap_or_default(),
-            ];
-            text.push_str(&fields.join(","));
-            text.push_str("\r\n");
+            text += &csv::line(&[
+                &image.group_id,
+                &image.upstream_id,
+                &image.image,
+                &image.tag.as_deref().unwrap_or_default(),
+                &image.counterpart.upstream_id,
+                &image.counterpart.image,
+                &image.counterpart.tag,
+                &one.team,
+                &one.principal,
+                &one.pulls,
+                &one.last_pulled_at,
+                &one.refused,
+                &image.registry_id,
+                &image.counterpart.is_newer,
+                &one.rule.as_ref().map(|rule| rule.effect.to_string()).unwrap_or_default(),
+                &one.rule.as_ref().and_then(|rule| Some(rule.from.as_ref()?.to_string())).unwrap_or_default(),
+            ]);
         }
     }
     text

@@ -1,20 +1,22 @@
-//! Searches the audit log: L1.
+//! The handler that searches the audit log.
 
 use http::header::HeaderName;
 use http::{HeaderMap, HeaderValue};
 use roadstead_api::{AuditQuery, iso8601, v1};
 use roadstead_proto::limits;
-use roadstead_records::audit::read::{self, AuditFilter, ReadError};
+use roadstead_records::audit::read::{self, AuditError, AuditFilter};
 use tracing::warn;
 
-use super::filters::{authorise, group, image, span};
+use super::filters::{authorise, image, span};
 use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::pagination::ListExtent;
 use crate::reply::Reply;
 use crate::router::Route;
+use crate::v1::listed_group;
 
-/// Records before this time were not searched. To continue, send it as `to`.
+/// The response header that says how far back in time the audit log was searched. To search older records, a client
+/// repeats the request with this value as the parameter `to`.
 const LOOKED_BACK_TO: HeaderName = HeaderName::from_static("x-looked-back-to");
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -23,11 +25,11 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
-    let group = group(&call, &configuration, query.group_id.as_ref())?;
+    let group = listed_group(&call, &configuration, query.group_id.as_ref())?;
     authorise(&call, &configuration, query.registry_id, query.upstream_id)?;
     let (from, to) = span(&call, query.from.as_deref(), query.to.as_deref())?;
     let page = call.page;
-    let size = usize::try_from(page.per_page).unwrap_or(limits::PER_PAGE_MAX as usize);
+    let size = usize::try_from(page.per_page).unwrap_or(limits::PER_PAGE_MAX);
     let filter = AuditFilter {
         kind: query.kind,
         group: group.map(|group| group.0),
@@ -51,7 +53,7 @@ async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply, ApiError> {
         .await;
     let found = found.map_err(read_error)?;
     let extent = ListExtent { has_next: found.has_next, total: None };
-    let reply = call.paged(page, &found.records, extent)?;
+    let reply = call.paged(&found.records, extent)?;
     let mut headers = HeaderMap::new();
     if let Some(value) = found.looked_back_to.and_then(|at| HeaderValue::from_str(&iso8601::format(at)).ok()) {
         headers.insert(LOOKED_BACK_TO, value);
@@ -59,12 +61,14 @@ async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply, ApiError> {
     Ok(reply.with(headers))
 }
 
-pub(crate) fn read_error(error: ReadError) -> ApiError {
+pub(crate) fn read_error(error: AuditError) -> ApiError {
     match error {
-        ReadError::Busy => ApiError::Busy,
+        AuditError::Busy => {
+            ApiError::Unavailable("your group has too many running queries of the audit log; try again in a moment")
+        }
         error => {
             warn!(error = &error as &dyn std::error::Error, "the audit log cannot be read");
-            ApiError::Audit
+            ApiError::Unavailable("the store of the audit log is unreachable; try again later")
         }
     }
 }

@@ -1,9 +1,8 @@
 //! The filters that reports have in common, and which of their values a caller may use.
 
-use roadstead_api::{GroupName, iso8601};
+use roadstead_api::iso8601;
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::day::Day;
 use roadstead_proto::image::filter::ImageFilter;
@@ -12,9 +11,8 @@ use roadstead_proto::time::Timestamp;
 
 use crate::call::ReportCall;
 use crate::error::ApiError;
-use crate::v1::listed_group;
 
-/// Days that an answer covers if `from` is not given.
+/// The number of days that a report covers if the request has no `from` parameter.
 const DAYS: u32 = 30;
 
 /// Parses a time or a day. A day means its start, or its end if `is_end`.
@@ -32,7 +30,7 @@ pub(super) fn span(
     from: Option<&str>,
     to: Option<&str>,
 ) -> Result<(Timestamp, Timestamp), ApiError> {
-    // Includes the records of the current millisecond.
+    // The end is exclusive, so 1 ms is added to include the records of the current millisecond.
     let now = Timestamp(call.common.clock.now().0.saturating_add(1));
     let to = time("to", to, true)?.unwrap_or(now);
     let from = time("from", from, false)?.unwrap_or_else(|| Day::of(to).before(DAYS).start());
@@ -57,16 +55,4 @@ pub(super) fn authorise(
     registry.map(|id| call.registry(configuration, id)).transpose()?;
     upstream.map(|id| call.upstream(configuration, id)).transpose()?;
     Ok(())
-}
-
-/// The group whose records are read. `None` means all groups, for admins.
-pub(super) fn group(
-    call: &ReportCall,
-    configuration: &Configuration,
-    requested: Option<&GroupName>,
-) -> Result<Option<GroupId>, ApiError> {
-    let group = listed_group(call, configuration, requested)?;
-    // The caller's own group is checked too: L1 requires the maintainer role.
-    group.map(|group| call.authorise(group)).transpose()?;
-    Ok(group)
 }

@@ -1,4 +1,4 @@
-//! The list of cached images (IM1).
+//! The handler that lists the cached images.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -8,20 +8,19 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use roadstead_api::{IMAGE_USE_DAYS, Image, ImageCounts, ImageKind, ImageOrder, ImageQuery, Images, v1};
-use roadstead_proto::cache::object::ObjectsQuery;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::rule::{Effect, ImageRules};
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::day::Day;
+use roadstead_proto::limits;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::records::statistics::Series;
 use roadstead_proto::records::story::search::{STORIES_FOUND_MAX, StoryQuery};
 use roadstead_proto::time::Timestamp;
-use tokio::time::Instant;
 
 use super::adoption::read_weeks;
-use super::storage::COUNT_TIMEOUT;
+use super::storage::for_each_object;
 use crate::adoption::report::AdoptionReport;
 use crate::adoption::rules;
 use crate::call::ReportCall;
@@ -30,10 +29,10 @@ use crate::image_listing::{ImageKey, ImageListing, ListedImage};
 use crate::reply::Reply;
 use crate::report_cache::{Count, CountSource};
 use crate::router::Route;
-use crate::v1::diagnosis::recent_pulls::FAILURES_OF;
 use crate::v1::listed_group;
 
-/// Without a quorum the search for failed pulls takes longer, and the list goes without them.
+/// Time limit of the search for failed pulls. Without a raft quorum the search takes longer, and the images are then
+/// listed without their failures.
 const FAILURES_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -67,18 +66,19 @@ async fn list(call: ReportCall, query: ImageQuery) -> Result<Reply, ApiError> {
         ..shown(&call, &configuration, &listing, key, image)
     });
     let similar = search.filter(|_| matching.all == 0).and_then(|text| listing.similar(&text));
-    let reply = Reply::json(&Images {
+    let body = Images {
         images,
         matching,
         total_images: listing.images.len() as u64,
         total_bytes: listing.bytes,
         similar: similar.map(ToString::to_string),
         is_complete: !listing.is_cut,
-    })?;
-    Ok(reply.with(call.page.headers(extent, &call.base, &call.uri)))
+    };
+    call.paged(&body, extent)
 }
 
-/// Readers do not see the failed pulls of others.
+/// When a pull of the image last failed. Hidden from callers with the reader role, who may not see the failed pulls of
+/// others.
 fn failed_at(call: &ReportCall, image: &ListedImage) -> Option<Timestamp> {
     image.failed_at.filter(|_| call.caller.role > Role::Reader)
 }
@@ -115,10 +115,8 @@ pub(super) fn shown(
     image: &ListedImage,
 ) -> Image {
     let (repository, id) = key;
-    let upstream = configuration.upstreams.iter().find(|upstream| upstream.id == *id);
-    let links = configuration.links.iter().filter(|link| link.upstream == *id);
-    let registries = links.filter_map(|link| configuration.registries.iter().find(|one| one.id == link.registry));
-    let registries: Vec<_> = registries.filter(|one| call.caller.can_see(one.group)).collect();
+    let upstream = configuration.upstream(*id);
+    let registries: Vec<_> = configuration.registries_using(*id).filter(|one| call.caller.can_see(one.group)).collect();
     let is_denied_by_registries = !registries.is_empty()
         && registries.iter().all(|one| {
             let rules = ImageRules::of_client(&one.rules, String::new, call.common.clock.now()).with_name(repository);
@@ -170,13 +168,16 @@ async fn count(
     group: Option<GroupId>,
     hardened: HashMap<UpstreamId, bool>,
 ) -> Result<Count<ImageListing>, ApiError> {
-    let mut listing = count_objects(&call, &hardened).await?;
+    let mut listing = ImageListing::default();
+    let is_complete = for_each_object(&call, |object| listing.add_object(object, &hardened)).await?;
+    listing.is_cut |= !is_complete;
     count_pulls(&call, &configuration, group, &mut listing).await?;
     add_failures(&call, &configuration, group, &mut listing).await;
     Ok(Count { rows_read: listing.rows_read, rows: listing.rows(), is_provisional: false, result: Arc::new(listing) })
 }
 
-/// A story names a registry and no upstream, so its failure counts for the image at each upstream of the registry.
+/// Marks the images whose pulls failed recently. The record of a failed pull names a registry but no upstream, so the
+/// image is marked at every upstream of that registry.
 async fn add_failures(
     call: &ReportCall,
     configuration: &Configuration,
@@ -184,35 +185,19 @@ async fn add_failures(
     listing: &mut ImageListing,
 ) {
     let now = call.common.clock.now();
-    let last_failures_since = Some(now.before(FAILURES_OF));
+    let last_failures_since = Some(now.before(limits::FAILURES_SHOWN_FOR));
     let query = StoryQuery { group, last_failures_since, now, limit: STORIES_FOUND_MAX, ..StoryQuery::default() };
     let Ok((found, _)) = tokio::time::timeout(FAILURES_TIMEOUT, call.services.stories.search(&query)).await else {
         return;
     };
     for story in found.stories {
-        // A refusal or an absent tag is the right answer to its request.
+        // A 401, 403 or 404 is the correct response to a bad request, so it does not mark the image as failing.
         let is_fault = story.reference.is_some() && !matches!(story.status, 401 | 403 | 404);
         let Some(repository) = story.repository.filter(|_| is_fault) else { continue };
         for link in configuration.links.iter().filter(|link| Some(link.registry) == story.registry) {
             listing.add_failure(&(repository.clone(), link.upstream), story.at);
         }
     }
-}
-
-async fn count_objects(call: &ReportCall, hardened: &HashMap<UpstreamId, bool>) -> Result<ImageListing, ApiError> {
-    let end = Instant::now() + COUNT_TIMEOUT;
-    let mut listing = ImageListing::default();
-    let mut query = ObjectsQuery { region: call.common.region.clone(), after: None, with_last_use: true };
-    while Instant::now() < end {
-        let page = call.common.meta.objects(&query, Consistency::Local).await?;
-        page.objects.iter().for_each(|object| listing.add_object(object, hardened));
-        query.after = page.next;
-        if query.after.is_none() {
-            return Ok(listing);
-        }
-    }
-    listing.is_cut = true;
-    Ok(listing)
 }
 
 async fn count_pulls(
@@ -228,7 +213,9 @@ async fn count_pulls(
     while let Some(week) = weeks.next().await {
         let week = week?;
         listing.is_cut |= !week.is_complete;
-        week.pulls.iter().for_each(|pulls| listing.add_pulls(pulls));
+        for pulls in &week.pulls {
+            listing.add_pulls(pulls);
+        }
         report.add(week).await;
     }
     let mut adoption = report.finish();

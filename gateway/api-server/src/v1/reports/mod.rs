@@ -3,7 +3,7 @@
 pub(crate) mod adoption;
 pub(crate) mod audit;
 mod filters;
-pub(crate) mod image_details;
+pub(crate) mod image_details_and_purge;
 pub(crate) mod images;
 mod savings;
 pub(crate) mod storage;

@@ -1,4 +1,4 @@
-//! Calculates the bytes, money and waiting time that traffic has saved.
+//! Calculates the bytes, money and waiting time that the cache has saved.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -7,10 +7,12 @@ use roadstead_api::{Saved, SavingsPart, TrafficGrouping, TrafficOwner};
 use roadstead_proto::records::statistics::{Counts, StatisticsRow};
 
 const GB: f64 = 1e9;
-/// The time of fewer bytes shows the latency of an upstream, and not its speed.
+/// An upstream's speed is estimated only after it has delivered this many bytes. With less data, the measured time
+/// mostly reflects latency.
 const MEASURED_BYTES_MIN: u64 = 50_000_000;
 
-/// Returns the total and its parts. `sums` are by upstream at least, because each upstream has its own speed.
+/// Returns the total savings, and their breakdown by `by`. `sums` must be grouped by upstream, because the saved time
+/// depends on each upstream's speed.
 pub(super) fn calculate(
     sums: &[StatisticsRow],
     by: Option<TrafficGrouping>,
@@ -26,7 +28,9 @@ pub(super) fn calculate(
     }
     let saved = |sums: Vec<&StatisticsRow>| {
         let mut counts = Counts::default();
-        sums.iter().for_each(|sum| counts.add(sum.counts()));
+        for sum in &sums {
+            counts.add(sum.counts());
+        }
         let seconds = |sum: &StatisticsRow| download_seconds(sum.counts().saved_bytes(), upstreams.get(&sum.upstream)?);
         Saved {
             pulls: counts.pulls,

@@ -1,60 +1,27 @@
-//! The space that stored images take (ST1), and what a cleanup would free (ST4).
+//! The space that stored images take.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
-use roadstead_api::{
-    DeletedImage, STORAGE_USES_MAX, Storage, StorageGrouping, StorageQuery, StorageUse, Unused, UnusedQuery, v1,
-};
-use roadstead_proto::cache::cleanup_preview::PreviewQuery;
+use roadstead_api::{STORAGE_USES_MAX, Storage, StorageGrouping, StorageQuery, StorageUse, v1};
 use roadstead_proto::cache::entry::ContentKind;
-use roadstead_proto::cache::object::{self, ObjectsQuery, ReferencedObject};
+use roadstead_proto::cache::object::{ObjectsQuery, ReferencedObject};
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::cleanup_policy::{CleanupSettings, KeepDays};
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::token::Role;
-use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::limits;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::time::Timestamp;
 use tokio::time::Instant;
 
-use crate::call::{ReportCall, find_group};
+use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
 use crate::v1::listed_group;
 
-/// How long objects are counted: some million.
-pub(super) const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
-
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::with(v1::SHOW_STORAGE, show), Route::with(v1::SHOW_UNUSED, unused)]
-}
-
-async fn unused(call: ReportCall, query: UnusedQuery) -> Result<Reply, ApiError> {
-    let configuration = call.configuration().await?;
-    let group = match &query.group_id {
-        Some(name) => find_group(&configuration, name)?.id,
-        None => call.caller.group,
-    };
-    call.authorise(group)?;
-    let policy = configuration.cleanup_policies.iter().find(|policy| policy.group == group);
-    let keep = match query.days {
-        Some(days) => KeepDays::new(days).map_err(|error| ApiError::field("days", error))?,
-        None => policy.map_or_else(CleanupSettings::default, |policy| policy.settings).keep,
-    };
-    let region = call.common.region.clone();
-    let query = PreviewQuery { group, keep: keep.duration(), region, at: call.common.clock.now() };
-    let preview = call.common.meta.preview(query, Consistency::Local).await?;
-    Reply::json(&Unused {
-        days: keep.days().into(),
-        entries: preview.entries,
-        objects: preview.objects,
-        bytes: preview.bytes,
-        images: preview.images.iter().map(DeletedImage::from).collect(),
-        is_complete: preview.is_complete,
-    })
+    vec![Route::with(v1::SHOW_STORAGE, show)]
 }
 
 async fn show(call: ReportCall, query: StorageQuery) -> Result<Reply, ApiError> {
@@ -63,24 +30,8 @@ async fn show(call: ReportCall, query: StorageQuery) -> Result<Reply, ApiError> 
     let grouping = query.group_by.unwrap_or(StorageGrouping::Upstream);
     let _slot = call.services.storage_counts.take(&call.caller.group).await;
     let mut counts = Counts::new(&configuration, group, grouping, call.caller.role == Role::Admin);
-    let end = Instant::now() + COUNT_TIMEOUT;
-    let mut after = None;
-    let mut is_complete = true;
-    loop {
-        let query = ObjectsQuery { region: call.common.region.clone(), after, with_last_use: true };
-        let page = call.common.meta.objects(&query, Consistency::Local).await?;
-        page.objects.iter().for_each(|object| counts.add(object));
-        after = page.next;
-        if after.is_none() {
-            break;
-        }
-        if Instant::now() >= end {
-            is_complete = false;
-            break;
-        }
-    }
-    let query = object::StorageQuery { region: call.common.region.clone(), after: Revision(u64::MAX - 1) };
-    let usage = call.common.meta.storage(&query, Consistency::Local).await?.usage;
+    let is_complete = for_each_object(&call, |object| counts.add(object)).await?;
+    let usage = call.common.store_usage().await?;
     let of_admin = |bytes: u64| (call.caller.role == Role::Admin).then_some(bytes);
     Reply::json(&Storage {
         region: call.common.region.to_string(),
@@ -92,7 +43,29 @@ async fn show(call: ReportCall, query: StorageQuery) -> Result<Reply, ApiError> 
     })
 }
 
-/// What an object is counted for. Fields are `None` if they are summed over.
+/// Passes the record of each stored object of this region to `visit`. Returns false if the time limit ended the reading
+/// early.
+pub(super) async fn for_each_object(
+    call: &ReportCall,
+    mut visit: impl FnMut(&ReferencedObject),
+) -> Result<bool, ApiError> {
+    let end = Instant::now() + limits::SCAN_TIMEOUT;
+    let mut query = ObjectsQuery { region: call.common.region.clone(), after: None, with_last_use: true };
+    while Instant::now() < end {
+        let page = call.common.meta.objects(&query, Consistency::Local).await?;
+        for object in &page.objects {
+            visit(object);
+        }
+        query.after = page.next;
+        if query.after.is_none() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The group, registry, upstream or image that a stored object is attributed to. Fields that the report does not group
+/// by are `None`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct User {
     group: GroupId,
@@ -106,7 +79,8 @@ struct Count {
     objects: u64,
     bytes: u64,
     shared_bytes: u64,
-    /// Of the manifests, or of the layers if there is no manifest: other images may use the same layers.
+    /// Whether the time comes from a manifest, and the time of the last use. The use of layers counts only if no
+    /// manifest is stored, because other images may share the layers.
     last_used: (bool, Timestamp),
 }
 
@@ -114,7 +88,8 @@ struct Counts {
     grouping: StorageGrouping,
     /// The upstreams that are counted, with their group and the registries that they belong to.
     upstreams: HashMap<UpstreamId, (GroupId, Vec<RegistryId>)>,
-    /// Whether objects count as shared if only the upstreams of other groups use them too. Only admins may know that.
+    /// Whether the report may show an object as shared if only other groups share it. True only for admins, because
+    /// this reveals what other groups use.
     knows_others: bool,
     users: HashMap<User, Count>,
 }
@@ -128,15 +103,12 @@ impl Counts {
     ) -> Self {
         let counted =
             configuration.upstreams.iter().filter(|upstream| group.is_none_or(|group| upstream.group == group));
-        let registries = |id: UpstreamId| {
-            let links = configuration.links.iter().filter(move |link| link.upstream == id);
-            links.map(|link| link.registry).collect()
-        };
+        let registries = |id| configuration.registries_using(id).map(|registry| registry.id).collect();
         let upstreams = counted.map(|upstream| (upstream.id, (upstream.group, registries(upstream.id)))).collect();
         Self { grouping, upstreams, knows_others, users: HashMap::new() }
     }
 
-    /// Counts an object once for each of its users.
+    /// Counts an object once for each row of the report (group, registry, upstream or image) that uses it.
     fn add(&mut self, object: &ReferencedObject) {
         let mut users = HashMap::new();
         let mut has_others = false;
@@ -145,7 +117,8 @@ impl Counts {
                 has_others = self.knows_others;
                 continue;
             };
-            // Its own last use, not that of the object, which other groups may use too.
+            // Prefers the time of the last use through this upstream and repository. The object's overall time of last
+            // use may come from another group.
             let used = object.last_uses.get(at).copied().unwrap_or(object.stored.last_used);
             let mut add = |user| {
                 let last_used: &mut Timestamp = users.entry(user).or_default();
@@ -159,7 +132,9 @@ impl Counts {
                     add(User { upstream: Some(*upstream), repository: Some(repository.clone()), ..user });
                 }
                 StorageGrouping::Registry => {
-                    registries.iter().for_each(|registry| add(User { registry: Some(*registry), ..user.clone() }));
+                    for registry in registries {
+                        add(User { registry: Some(*registry), ..user.clone() });
+                    }
                 }
             }
         }

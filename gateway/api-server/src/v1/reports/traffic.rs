@@ -1,11 +1,10 @@
-//! Traffic over time (TR1), savings (TR2), the use of pull limits (TR3) and refusals by rules (TR4).
+//! Reports on traffic over time, savings, the use of upstreams' pull limits, and pulls that rules have refused.
 //!
-//! A group sees the traffic of its own registries, also with upstreams of other groups. Of other groups it sees only how many
-//! manifests they downloaded together from an upstream that it owns.
+//! A group sees the traffic of its own registries, including their traffic to upstreams of other groups. About other
+//! groups it sees only one number for each upstream that it owns: how many manifests they downloaded from it in total.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use roadstead_api::{
     DEFAULT_PRICE_PER_GB, ManifestDownloads, PullLimitUse, Refusals, RefusedPulls, Savings, SavingsQuery, Traffic,
@@ -24,9 +23,8 @@ use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
-
-/// The window of Docker Hub's pull limit.
-const PULL_LIMIT_WINDOW: Duration = Duration::from_secs(6 * 3600);
+use crate::v1::listed_group;
+use crate::v1::settings::upstreams::used_by;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -44,7 +42,6 @@ async fn over_time(call: ReportCall, query: TrafficQuery) -> Result<Reply, ApiEr
         by_group: matches!(query.group_by, Some(TrafficGrouping::Group | TrafficGrouping::Registry)),
         by_registry: query.group_by == Some(TrafficGrouping::Registry),
         by_upstream: query.group_by == Some(TrafficGrouping::Upstream),
-        only_faults: query.only_faults.unwrap_or(false),
         ..selected
     };
     let (span, mut sums) = read(&call, &query).await?;
@@ -64,7 +61,7 @@ async fn pull_limit(call: ReportCall, filter: TrafficFilter) -> Result<Reply, Ap
     let configuration = call.configuration().await?;
     let mut totals = StatisticsQuery { by_registry: false, ..select(&call, &configuration, &filter).await? };
     if filter.from.is_none() {
-        totals.from = Timestamp(totals.to).before(PULL_LIMIT_WINDOW).0;
+        totals.from = Timestamp(totals.to).before(limits::RATE_WINDOW_DEFAULT).0;
     }
     let by_account = StatisticsQuery { series: Series::Accounts.into(), by_account: true, ..totals.clone() };
     let (mut span, sums) = read(&call, &by_account).await?;
@@ -84,7 +81,7 @@ async fn pull_limit(call: ReportCall, filter: TrafficFilter) -> Result<Reply, Ap
     Reply::json(&PullLimitUse { span, accounts })
 }
 
-/// One sum for each upstream of `owner` from which other groups have downloaded manifests.
+/// For each upstream of the group `owner`, adds up the manifests that other groups have downloaded from it.
 fn of_other_groups(sums: &[StatisticsRow], owner: GroupId, configuration: &Configuration) -> Vec<ManifestDownloads> {
     let owned = configuration.upstreams.iter().filter(|upstream| upstream.group == owner);
     let mut downloads: BTreeMap<UpstreamId, u64> = owned.map(|upstream| (upstream.id, 0)).collect();
@@ -115,14 +112,16 @@ async fn refusals(call: ReportCall, filter: TrafficFilter) -> Result<Reply, ApiE
     Reply::json(&Refusals { span, rules })
 }
 
-/// The query for the totals that the filter selects and the caller may see, by registry and upstream.
+/// Builds the statistics query for traffic totals by registry and upstream. It is limited to what `filter` selects and
+/// the caller may see.
 async fn select(
     call: &ReportCall,
     configuration: &Configuration,
     filter: &TrafficFilter,
 ) -> Result<StatisticsQuery, ApiError> {
-    let group = filters::group(call, configuration, filter.group_id.as_ref())?;
-    let unshared = filter.upstream_id.filter(|id| !is_used_by(configuration, UpstreamId(*id), call.caller.group));
+    let group = listed_group(call, configuration, filter.group_id.as_ref())?;
+    let unshared =
+        filter.upstream_id.filter(|id| !used_by(configuration, call.caller.group).contains(&UpstreamId(*id)));
     filters::authorise(call, configuration, filter.registry_id, unshared)?;
     let (from, to) = filters::span(call, filter.from.as_deref(), filter.to.as_deref())?;
     if filter.from.is_some() && from >= to {
@@ -141,14 +140,9 @@ async fn select(
     })
 }
 
-fn is_used_by(configuration: &Configuration, upstream: UpstreamId, group: GroupId) -> bool {
-    let is_of_group = |id| configuration.registries.iter().any(|registry| registry.id == id && registry.group == group);
-    configuration.links.iter().any(|link| link.upstream == upstream && is_of_group(link.registry))
-}
-
 async fn read(call: &ReportCall, query: &StatisticsQuery) -> Result<(TrafficSpan, Vec<StatisticsRow>), MetaError> {
     let page = call.services.statistics.read(call.caller.group, query).await?;
-    // The answer does not claim a time of which nothing is kept.
+    // The reported time span is limited to the period for which statistics are kept.
     let kept_days = if query.reads_days() { limits::STATISTICS_KEPT_DAYS } else { limits::HALF_HOURS_KEPT_DAYS };
     let oldest = Day::of(call.common.clock.now()).before(kept_days).start();
     let to = Timestamp(query.to);

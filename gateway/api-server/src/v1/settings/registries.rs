@@ -1,4 +1,4 @@
-//! Virtual registries with the settings that the contract does not have: VR1 to VR5.
+//! The handlers for virtual registries, including the settings that the GitLab-compatible `/api/v4` does not have.
 
 use roadstead_access::authorization;
 use roadstead_api::{FullRegistry, FullRegistryFields, GroupQuery, RegistryUpstream, Rule, UpstreamOrder, v1};
@@ -10,7 +10,7 @@ use roadstead_proto::configuration::token::Role;
 use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 
 use crate::audited_changes::rule_changes;
-use crate::call::SettingsCall;
+use crate::call::{ChangeOptions, SettingsCall};
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
@@ -44,9 +44,7 @@ fn full(call: &SettingsCall, configuration: &Configuration, registry: &Registry)
 }
 
 fn mirrors(configuration: &Configuration, registry: &Registry) -> Vec<String> {
-    let links = configuration.links.iter().filter(|link| link.registry == registry.id);
-    let upstreams =
-        links.filter_map(|link| configuration.upstreams.iter().find(|upstream| upstream.id == link.upstream));
+    let upstreams = configuration.links_of(registry.id).filter_map(|link| configuration.upstream(link.upstream));
     let upstreams: Vec<_> = upstreams.map(|upstream| upstream.used_by(registry.group)).collect();
     let mut names: Vec<String> =
         by_namespace(registry.group, upstreams.iter()).into_keys().map(|name| name.to_string()).collect();
@@ -69,7 +67,7 @@ async fn show(call: SettingsCall) -> Result<Reply, ApiError> {
 }
 
 async fn update(call: SettingsCall, fields: FullRegistryFields) -> Result<Reply, ApiError> {
-    let registry = call.registry(&call.configuration().await?, call.id())?;
+    let registry = call.registry_in_path().await?;
     let FullRegistryFields { anonymous_pull, official_images, open_shared_upstreams, .. } = fields;
     let prefix = fields.parsed_prefix()?;
     if let Some(new) = prefix.as_ref().filter(|new| **new != registry.chosen_prefix) {
@@ -84,7 +82,8 @@ async fn update(call: SettingsCall, fields: FullRegistryFields) -> Result<Reply,
         official_images,
         ..UpdateRegistry::of(registry.id)
     });
-    let (_, configuration) = call.propose(command, open_shared_upstreams.unwrap_or_default(), changes).await?;
+    let options = ChangeOptions { rules: changes, open_shared_upstreams: open_shared_upstreams == Some(true) };
+    let (_, configuration) = call.change_with(command, options).await?;
     let registry = call.registry(&configuration, registry.id.0)?;
     Reply::json(&full(&call, &configuration, &registry))
 }
@@ -102,23 +101,23 @@ fn check_prefix(call: &SettingsCall, prefix: Option<&Prefix>) -> Result<(), ApiE
 }
 
 async fn release_prefix(call: SettingsCall) -> Result<Reply, ApiError> {
-    call.authorise_admin()?;
     let mut claims = call.configuration().await?.prefixes.into_iter();
     let claim = claims.find(|claim| call.id == claim.prefix.as_str()).ok_or(ApiError::NotFound)?;
     call.change(Command::ReleasePrefix(claim.prefix)).await?;
     Ok(Reply::empty())
 }
 
-/// No pull sees a list between the old and the new one.
+/// Replaces the registry's list of upstreams in one command, so that no pull sees a partly changed list.
 async fn replace_upstreams(call: SettingsCall, order: UpstreamOrder) -> Result<Reply, ApiError> {
-    let registry = call.registry(&call.configuration().await?, call.id())?;
+    let registry = call.registry_in_path().await?;
     let command = Command::ReplaceLinks {
         registry: registry.id,
         upstreams: order.upstream_ids.into_iter().map(UpstreamId).collect(),
         at_most: call.common.limits.upstreams_per_registry,
         across_groups: call.caller.role == Role::Admin,
     };
-    let (_, configuration) = call.change_openly(command, order.open_shared_upstreams.unwrap_or_default()).await?;
+    let options = ChangeOptions { rules: None, open_shared_upstreams: order.open_shared_upstreams == Some(true) };
+    let (_, configuration) = call.change_with(command, options).await?;
     let registry = call.registry(&configuration, registry.id.0)?;
     Reply::json(&full(&call, &configuration, &registry))
 }

@@ -1,4 +1,4 @@
-//! The rules of an upstream (RU1, RU2) and of a registry (RU4).
+//! The handlers that read and change the image rules of an upstream, and change those of a registry.
 
 use roadstead_api::{Rule, RuleChange, RuleList, v1};
 use roadstead_proto::clock::Clock as _;
@@ -9,7 +9,7 @@ use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 use roadstead_proto::time::Timestamp;
 
 use crate::audited_changes::rule_changes;
-use crate::call::{Call, check_unchanged};
+use crate::call::{Call, ChangeOptions, check_unchanged};
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
@@ -24,17 +24,18 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn show(call: Call) -> Result<Reply, ApiError> {
-    let upstream = call.upstream(&call.configuration().await?, call.id())?;
+    let upstream = call.upstream_in_path().await?;
     Reply::json(&Rule::list(&upstream.settings.rules))
 }
 
 async fn replace(call: Call, RuleList { rules, if_updated_at }: RuleList) -> Result<Reply, ApiError> {
-    let upstream = call.upstream(&call.configuration().await?, call.id())?;
+    let upstream = call.upstream_in_path().await?;
     let rules = Rule::parse(&rules).map_err(|error| ApiError::field("rules", error))?;
     let attempt = Command::UpdateUpstream { id: upstream.id, settings: upstream.settings.clone(), if_updated_at: None };
     call.refuse_if_changed(&attempt, if_updated_at.as_ref(), Some(upstream.updated_at)).await?;
     let with_rules = |upstream: &Upstream| {
-        // Fails only on a second try, whose conflict is already recorded.
+        // Repeats the `if_updated_at` check, because this closure runs again if a concurrent change conflicts with this
+        // one. A failure here needs no audit record, because that conflict is already recorded.
         check_unchanged(if_updated_at.as_ref(), Some(upstream.updated_at))?;
         let mut settings = upstream.settings.clone();
         settings.rules = rules.clone();
@@ -44,10 +45,10 @@ async fn replace(call: Call, RuleList { rules, if_updated_at }: RuleList) -> Res
     Reply::json(&Rule::list(&upstream.settings.rules))
 }
 
-/// Retries if another client has changed the rules at the same time.
+/// Adds and removes rules of a registry. Retries if another client has changed the rules at the same time.
 async fn change(call: Call, change: RuleChange) -> Result<Reply, ApiError> {
     for _ in 0..CHANGE_TRIES_MAX {
-        let registry = call.registry(&call.configuration().await?, call.id())?;
+        let registry = call.registry_in_path().await?;
         let before = registry.rules.to_vec();
         let rules = changed(&before, &change, call.common.clock.now())?;
         let changes = rule_changes(&before, &rules.to_vec());
@@ -56,7 +57,10 @@ async fn change(call: Call, change: RuleChange) -> Result<Reply, ApiError> {
             if_rules: Some(registry.rules),
             ..UpdateRegistry::of(registry.id)
         };
-        match call.change_rules(Command::UpdateRegistry(update), changes).await {
+        match call
+            .change_with(Command::UpdateRegistry(update), ChangeOptions { rules: changes, ..Default::default() })
+            .await
+        {
             Err(ApiError::Changed) => {}
             result => return result.and_then(|_| Reply::json(&Rule::of_registry(&rules))),
         }
@@ -64,7 +68,8 @@ async fn change(call: Call, change: RuleChange) -> Result<Reply, ApiError> {
     Err(ApiError::Changed)
 }
 
-/// Pins and releases that have ended are dropped, so that they do not fill the list.
+/// Returns the rules with `change` applied. Expired `pin` and `release` rules are dropped, so that they do not count
+/// towards the limit on the number of rules.
 fn changed(before: &[domain::Rule], change: &RuleChange, now: Timestamp) -> Result<RegistryRules, ApiError> {
     let mut rules = before.to_vec();
     for text in &change.remove {

@@ -1,4 +1,4 @@
-//! Upstreams with the settings that the contract does not have: VU1 to VU4, and VU6.
+//! The handlers for upstreams, including the settings that the GitLab-compatible `/api/v4` does not have.
 
 use std::collections::{HashMap, HashSet};
 
@@ -18,7 +18,6 @@ use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
 use crate::v1::listed_group;
-use crate::v4::registries::unexpected;
 use crate::v4::upstreams::{create_upstream, new_settings, update_upstream};
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -50,7 +49,8 @@ pub(crate) fn used_by(configuration: &Configuration, group: GroupId) -> HashSet<
     configuration.links.iter().filter(|link| registries.contains(&link.registry)).map(|link| link.upstream).collect()
 }
 
-/// The settings of an upstream. Other groups see those that apply to them, without its user name and the registries of its group.
+/// The API form of an upstream. A caller from another group sees only the settings that apply to that group. It sees
+/// neither the upstream's account nor the registries of other groups.
 fn shown(
     call: &SettingsCall,
     configuration: &Configuration,
@@ -65,12 +65,13 @@ fn shown(
     shown.pull_limit = limits.get(&upstream.id).cloned();
     shown.common = call.shown_upstream(upstream);
     let is_visible = |position: &UpstreamPosition| {
-        let registry = configuration.registries.iter().find(|registry| registry.id.0 == position.registry_id);
+        let registry = configuration.registry(RegistryId(position.registry_id));
         registry.is_some_and(|registry| call.caller.can_see(registry.group))
     };
     if !call.caller.can_see(upstream.group) {
         shown.registry_upstreams.retain(is_visible);
-        (shown.auth_as, shown.auth_file) = (None, None);
+        shown.auth_as = None;
+        shown.auth_file = None;
     }
     shown
 }
@@ -79,14 +80,16 @@ fn reply(call: &SettingsCall, configuration: &Configuration, upstream: &Upstream
     Reply::json(&shown(call, configuration, &call.services.failures.sources(), &pull_limits(call), upstream))
 }
 
-/// The newest reading for each upstream, from the requests of the groups that the caller may see.
+/// The pull rate limit that each upstream reported most recently. Only requests made for groups that the caller may see
+/// are considered.
 fn pull_limits(call: &SettingsCall) -> HashMap<UpstreamId, PullLimit> {
     let snapshot = call.common.snapshots.current();
     let views = snapshot.upstreams().filter(|view| call.caller.can_see(view.pulling_group()));
     let mut budgets: Vec<_> =
         views.filter_map(|view| Some((view.upstream.id, call.services.client.rate_budget(view)?))).collect();
     budgets.sort_by_key(|(_, budget)| budget.at);
-    let (now, monotonic) = (call.common.clock.now(), call.common.clock.monotonic());
+    let now = call.common.clock.now();
+    let monotonic = call.common.clock.monotonic();
     let limits = budgets.into_iter().map(|(upstream, budget)| {
         let limit = PullLimit {
             limit: budget.answer.limit,
@@ -99,7 +102,8 @@ fn pull_limits(call: &SettingsCall) -> HashMap<UpstreamId, PullLimit> {
     limits.collect()
 }
 
-/// The failure of an upstream, in the requests of the groups that use it and that the caller may see.
+/// The upstream's current failure, if any. A failure counts only if it occurred for a group that uses the upstream and
+/// that the caller may see.
 pub(crate) fn failure(
     call: &Call,
     configuration: &Configuration,
@@ -115,7 +119,7 @@ pub(crate) fn failure(
 async fn show(call: SettingsCall) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let id = UpstreamId(call.id());
-    match configuration.upstreams.iter().find(|upstream| upstream.id == id) {
+    match configuration.upstream(id) {
         Some(upstream) if used_by(&configuration, call.caller.group).contains(&id) => {
             reply(&call, &configuration, upstream)
         }
@@ -123,7 +127,8 @@ async fn show(call: SettingsCall) -> Result<Reply, ApiError> {
     }
 }
 
-/// Changes the address and the rules together, so that a new address is never used with the old rules.
+/// Updates an upstream. Its address and its rules change atomically, so that a new address is never used with the old
+/// rules.
 async fn update(call: SettingsCall, fields: UpstreamSpec) -> Result<Reply, ApiError> {
     let (upstream, configuration) = update_upstream(&call, fields).await?;
     reply(&call, &configuration, &upstream)
@@ -140,6 +145,6 @@ async fn create_unlinked(call: SettingsCall, fields: UnlinkedUpstreamFields) -> 
     call.authorise(group)?;
     let settings = new_settings(&call, fields.settings).await?;
     let (outcome, configuration) = call.change(Command::CreateUnlinkedUpstream { group, settings }).await?;
-    let Outcome::UnlinkedUpstreamCreated(id) = outcome else { return Err(unexpected(&outcome)) };
+    let Outcome::UnlinkedUpstreamCreated(id) = outcome else { return Err(ApiError::unexpected(&outcome)) };
     reply(&call, &configuration, &call.upstream(&configuration, id.0)?)
 }

@@ -1,6 +1,8 @@
-//! Passes a small range through from the upstream if a running download is far from it. Lazy clients read the end of a layer first.
+//! Fetches a small byte range directly from the upstream, if the running download of the blob will not reach it soon.
+//! This helps clients that pull lazily, which first read the table of contents at the end of a layer.
 //!
-//! These are the only bytes of a complete response that no digest covers. Such clients check each part against their own index.
+//! These ranges are the only complete responses that the gateway does not verify against a digest. Such clients check
+//! each part against the layer's table of contents.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -8,7 +10,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use roadstead_access::authorization::Permit;
-use roadstead_base::limits::concurrency::Requesters;
 use roadstead_proto::image::name::Reference;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::requests::blob_ranges;
@@ -21,21 +22,24 @@ use crate::fetch::manifests::entry_of;
 use crate::fetch::spool::UnreadBytes;
 use crate::metadata_cache::MetadataCache;
 
-/// The index of a layer fits. The parts of a client that downloads in parallel do not.
+/// The largest byte range that is fetched directly from the upstream, ahead of the blob's running download. It is
+/// enough for the table of contents of a layer, and smaller than the parts that clients request in parallel downloads.
 const SMALL_BYTES: u64 = 2 * 1024 * 1024;
 const FAR_BYTES: u64 = 4 * 1024 * 1024;
-/// The ranges of a download add at most this part of its size to the traffic, or one small range.
+/// Limits the total size of the ranges that are fetched ahead of a blob's running download. The limit is the blob's
+/// size divided by this, but at least `SMALL_BYTES`.
 const PART_OF_THE_BLOB: u64 = 8;
-/// What a request counts as, however small it is.
+/// Each range that is fetched ahead of a running download counts as at least this many bytes against its blob's limit.
+/// This bounds the number of tiny requests.
 const REQUEST_BYTES: u64 = 64 * 1024;
 const MEMORY_BYTES: usize = 16 * 1024 * 1024;
-/// The client waits for its headers meanwhile.
+/// Time limit for fetching a range. It is short, because the client gets no response headers until then.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct FarRanges {
     client: Arc<UpstreamClient>,
     metadata: Arc<MetadataCache>,
-    /// One permit for each byte.
+    /// Limits the memory of fetched ranges that clients have not read yet. One permit for each byte.
     memory: Arc<Semaphore>,
 }
 
@@ -44,7 +48,8 @@ impl FarRanges {
         Self { client, metadata, memory: Arc::new(Semaphore::new(MEMORY_BYTES)) }
     }
 
-    /// The bytes of `range`, or `None` if the client has to wait for the download.
+    /// Fetches `range` directly from the upstream, ahead of the running download. `None` if the client has to wait for
+    /// the download instead.
     pub(in crate::fetch) async fn read(
         &self,
         permit: &Permit,
@@ -60,8 +65,9 @@ impl FarRanges {
         let size = source.size?;
         let view = permit.registry().upstream(source.upstream)?;
         let digest = download.digest();
-        // A client whose damaged blob was cut off asks for the last bytes, and should not get them this way. Other gateways
-        // do not know of the damage: there, only the client's own check of the digest finds it.
+        // After a download has failed its digest check, the client retries with a range for the last bytes. Serving
+        // that range unverified would complete the damaged blob. Other gateways do not know of the failure: if the
+        // retry goes there, only the client's own check of the digest finds the damage.
         let has_failed = self
             .metadata
             .failures
@@ -73,7 +79,7 @@ impl FarRanges {
             return None;
         }
         let share = Arc::clone(&self.memory).try_acquire_many_owned(length as u32).ok()?;
-        let deadline = Deadline::of(&Requesters::new(permit.requester()), TIMEOUT);
+        let deadline = Deadline::of_one(permit.requester(), TIMEOUT);
         let read = blob_ranges::read(&self.client, view, (permit.repository(), &digest), range, size, &deadline);
         let bytes = tokio::select! {
             bytes = tokio::time::timeout(TIMEOUT, read) => bytes.ok()??.into(),

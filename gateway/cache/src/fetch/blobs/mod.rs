@@ -1,7 +1,8 @@
-//! Decides where a blob comes from, and at which upstream.
+//! Decides where a blob is read from, and through which upstream.
 //!
-//! The order is memory, metadata, a running download, a new download. An (upstream, repository) can use stored bytes or a
-//! running download only after its upstream has confirmed that it has the blob.
+//! It looks for a stored copy, first in this gateway's memory and then in the metadata store. Otherwise it joins a
+//! running download or starts one. A repository can use stored bytes or a running download only after its upstream has
+//! confirmed that it has the blob.
 
 mod far_ranges;
 mod reader;
@@ -19,7 +20,7 @@ pub use self::reader::BlobReader;
 use self::upstream_order::BlobCandidates;
 use super::blob_bytes::BlobSource;
 use super::blob_target::BlobTarget;
-use super::content_access::ContentAccessChecker;
+use super::content_access::{Admission, ContentAccessChecker};
 use super::error::FetchError;
 use super::in_flight::priority::DownloadPriority;
 use super::join_or_start::{JoinedDownload, RunningDownloads, SharedBy};
@@ -30,15 +31,14 @@ use crate::stored_objects::StoredObjects;
 use roadstead_access::authorization::Permit;
 use roadstead_base::config::Timeouts;
 use roadstead_base::headers::cache_status::CacheStatus;
-use roadstead_base::limits::concurrency::Requesters;
-use roadstead_base::metadata::snapshot::UpstreamView;
 use roadstead_base::telemetry::steps;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::error::UpstreamAnswer;
 use roadstead_upstream::requests::blob_requests::{POSSIBLE_MANIFEST_MAX_BYTES, probe};
 use roadstead_upstream::requests::deadline::Deadline;
 
-/// How often a request looks for another download after a shared one has failed.
+/// The maximum number of downloads that one request joins or starts, if the download that it has joined fails.
 const JOIN_ATTEMPTS: usize = 3;
 
 /// Finds and opens the blobs of all registries.
@@ -59,23 +59,9 @@ fn is_blob(content: &AccessibleContent) -> bool {
 }
 
 impl Blobs {
-    /// Waits until few enough downloads are running for one that no client has requested.
-    pub async fn quiet(&self) {
-        self.downloads.quiet().await;
-    }
-
-    /// Prepares for the end of the process: prefetches are cancelled, client downloads run to their end.
-    pub fn drain(&self) {
-        self.downloads.drain();
-    }
-
-    /// Ends the downloads that still run after the drain.
-    pub fn abort(&self) {
-        self.downloads.abort();
-    }
-
-    /// Finds a source for the bytes of a digest, other than the objects that could not be read. The first one is replaced. After
-    /// a second one the store itself fails, and the source is a download.
+    /// Finds a stored object or a download that provides the blob `digest`. `unreadable` lists the stored objects that
+    /// this request has already failed to read. After one failure, the blob is downloaded again to replace the object.
+    /// After two, the object store is assumed to be failing, and the blob is downloaded without being stored.
     pub async fn find(
         &self,
         permit: &Permit,
@@ -92,14 +78,14 @@ impl Blobs {
         {
             return Ok(source);
         }
-        // Without metadata, stored bytes cannot be used, but the blob can still be downloaded.
+        // If the metadata store is unavailable, a stored copy cannot be located, but the blob can still be downloaded.
         let mut looked_up = metadata.look_up(permit.registry(), repository, digest).await.unwrap_or_else(|error| {
             warn!(%error, %digest, "the metadata cannot tell whether a blob is stored: it is downloaded");
             DigestLookup::default()
         });
         looked_up.unreadable = unreadable.last().map(|object| object.token).or(looked_up.unreadable);
         let looked_up = &looked_up;
-        let bypasses_store = unreadable.len() > 1;
+        let shared_by = if unreadable.len() > 1 { SharedBy::Gateway } else { SharedBy::Region };
         let candidates = self.candidates(permit, digest, looked_up);
         if looked_up.unreadable.is_none()
             && let Some((view, content)) = candidates.stored()
@@ -115,11 +101,12 @@ impl Blobs {
         }
         ask_in_order(NamedBy::Digest, &candidates.in_order(), |_, view| async move {
             let target = candidates.target(view);
-            let has_copy = candidates.has_copy(view);
-            if !has_copy && let Some(Ok(miss)) = metadata.failures.get(view, &target.request_key()) {
+            if !candidates.has_copy(view)
+                && let Some(Ok(miss)) = metadata.failures.get(view, &target.request_key())
+            {
                 return Ok(UpstreamAnswer::NotHere(miss));
             }
-            let answer = self.open_from(&target, has_copy, bypasses_store, looked_up).await;
+            let answer = self.open_from(&target, candidates, shared_by).await;
             if let Ok(UpstreamAnswer::NotHere(miss)) = &answer {
                 debug!(upstream = %view.label, %digest, reason = miss.reason(), "an upstream does not have a blob");
                 metadata.failures.insert(view, target.request_key(), Ok(*miss));
@@ -138,28 +125,31 @@ impl Blobs {
         BlobCandidates { metadata: &self.metadata, regions: &self.regions, permit, digest, looked_up }
     }
 
-    /// Opens a blob of one upstream: the stored bytes if the upstream confirms access to them, else a download.
+    /// Opens a blob through one upstream. Uses a stored copy if the upstream confirms that the repository has the blob,
+    /// and downloads it otherwise.
     async fn open_from(
         &self,
         target: &BlobTarget,
-        has_copy: bool,
-        bypasses_store: bool,
-        looked_up: &DigestLookup,
+        candidates: BlobCandidates<'_>,
+        mut shared_by: SharedBy,
     ) -> Result<UpstreamAnswer<BlobSource>, FetchError> {
         let view = &target.view;
+        let looked_up = candidates.looked_up;
+        let has_copy = candidates.has_copy(view);
         if looked_up.unreadable.is_none() && looked_up.may_share.contains(&view.upstream.id) {
             match self.access.obtain(target, looked_up).await {
                 UpstreamAnswer::Here(content) => {
                     if let Some(source) = content.and_then(|content| BlobSource::stored(&self.objects, view, &content))
                     {
-                        // Reported as a miss, so as not to reveal that another repository has pulled the blob.
+                        // The bytes were stored for another repository. `Cache-Status` reports a miss, so that the
+                        // client does not learn that another repository has pulled the blob.
                         return Ok(UpstreamAnswer::Here(BlobSource { status: CacheStatus::Miss, ..source }));
                     }
                 }
                 UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
             }
         }
-        let mut shared_by = if bypasses_store { SharedBy::Gateway } else { SharedBy::Region };
+        let bypasses_store = shared_by == SharedBy::Gateway;
         for _ in 0..JOIN_ATTEMPTS {
             let joined = self.downloads.join_or_start(
                 target,
@@ -172,15 +162,16 @@ impl Blobs {
                 joined.download.began_at(looked_up.revision);
             }
             match self.access.admit(target, looked_up, &joined.download).await {
-                UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
-                UpstreamAnswer::Here(true) => {}
-                UpstreamAnswer::Here(false) => {
+                Admission::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
+                Admission::Admitted => {}
+                Admission::MustDownload => {
                     shared_by = SharedBy::Repository;
                     continue;
                 }
             }
             let JoinedDownload { download, reader, is_first } = joined;
-            // An unbacked spool may have dropped its beginning by now. This client then needs a download of its own.
+            // A download that is buffered only in memory may have discarded its first bytes by now. This client then
+            // cannot join it, and the loop tries again.
             let Some(reader) = reader.or_else(|| download.spool().attach()) else { continue };
             match BlobSource::of_download(
                 &self.objects,
@@ -191,7 +182,8 @@ impl Blobs {
             )
             .await
             {
-                // The upstream's answer for another repository does not apply to this one.
+                // The joined download was started for another repository. Its miss or failure does not apply to this
+                // repository, so the loop starts a new download.
                 Ok(UpstreamAnswer::NotHere(_)) | Err(_)
                     if !download.target().is_of(view.upstream.id, &target.repository) =>
                 {
@@ -200,7 +192,9 @@ impl Blobs {
                 Ok(UpstreamAnswer::Here(source)) if bypasses_store && source.object().is_some() => {
                     self.downloads.remove(&download)
                 }
-                // A prefetch began before this request, and a loop depends on the headers of another client.
+                // This request has joined a download that failed, but the cause may not apply to it, so the loop starts
+                // a new download. A prefetch may have failed for a reason that no longer exists. A proxy loop error
+                // depends on the headers of the client that started the download.
                 Err(error) if !is_first && (download.priority().began_as_prefetch() || error.is_loop()) => {
                     self.downloads.remove(&download)
                 }
@@ -210,7 +204,8 @@ impl Blobs {
         Err(FetchError::Abandoned)
     }
 
-    /// The size that a GET would report: from the cache, by a probe of the upstream, or else from the download that all clients share.
+    /// The size that a GET of the blob would report. It comes from the cache, from a probe of the upstream, or else
+    /// from a shared download.
     pub async fn size(&self, permit: &Permit, digest: &Digest) -> Result<(Option<u64>, CacheStatus), FetchError> {
         let registry = permit.registry();
         let repository = permit.repository();
@@ -234,13 +229,14 @@ impl Blobs {
             if let Some(Ok(miss)) = failures.get(view, &target.request_key()) {
                 return Ok(UpstreamAnswer::NotHere(miss));
             }
-            let deadline = Deadline::of(&Requesters::new(permit.requester()), self.timeouts.answer);
+            let deadline = Deadline::of_one(permit.requester(), self.timeouts.answer);
             let answer = match probe(&self.client, view, repository, digest, target.size, &deadline).await {
-                // Only its body shows whether a small blob that no manifest lists is a manifest itself.
+                // A small blob that no manifest lists may really be a manifest, and manifests must not be served as
+                // blobs. That can only be seen from the content, so the blob is downloaded.
                 UpstreamAnswer::Here(size)
                     if size.is_none_or(|size| target.size.is_none() && size <= POSSIBLE_MANIFEST_MAX_BYTES) =>
                 {
-                    Box::pin(self.open_from(&target, false, false, looked_up)).await?.map(|source| source.size)
+                    Box::pin(self.open_from(&target, candidates, SharedBy::Region)).await?.map(|source| source.size)
                 }
                 answer => answer,
             };

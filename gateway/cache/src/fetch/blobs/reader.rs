@@ -1,4 +1,5 @@
-//! Reads the bytes of a source, notes stored objects that are damaged, and signs URLs for stored ones.
+//! Reads the bytes of a blob from the object store or from a running download. Also marks damaged objects, and creates
+//! presigned URLs.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ pub struct BlobReader {
 }
 
 impl BlobReader {
-    /// Opens the bytes of `range`, from this source only. The error is the object that cannot be read.
+    /// Opens the bytes of `range` from `source`, without falling back to another copy. The error is the key of the
+    /// stored object that could not be read.
     pub(crate) async fn read(&self, source: BlobSource, range: Range<u64>) -> Result<BlobBytes, ObjectKey> {
         let began = tokio::time::Instant::now();
         match source.origin {
@@ -47,7 +49,8 @@ impl BlobReader {
         }
     }
 
-    /// Passes on stored bytes. Notes damage that is found while reading.
+    /// Wraps the byte stream of a stored object, so that damage found while reading marks the object as unreadable.
+    /// `read` keeps the object from being deleted until the stream is dropped.
     fn watched(&self, object: ObjectKey, bytes: BlobStream, read: Arc<StoredRead>) -> BlobBytes {
         let metadata = Arc::clone(&self.metadata);
         let watched = bytes.map(move |item| {
@@ -60,8 +63,8 @@ impl BlobReader {
         watched.boxed()
     }
 
-    /// A presigned URL for stored bytes. `None` for a download, for an object that is gone, and for a store without such
-    /// URLs. After any failure the gateway serves the bytes itself and finds the cause.
+    /// Returns a presigned URL to which the client can be redirected. `None` if the blob is still downloading, if its
+    /// object is missing, or if the store cannot create such a URL. The gateway then serves the bytes itself.
     pub async fn presign(&self, source: &BlobSource, expiry: Duration) -> Option<SignedUrl> {
         let ByteOrigin::Stored(location, _) = &source.origin else { return None };
         let signed = match self.store.presign(&location.key, expiry).await {
@@ -72,7 +75,8 @@ impl BlobReader {
                 return None;
             }
         };
-        // A client that is redirected to a missing or truncated object could only fail.
+        // Checks that the object exists and has the right size, because the gateway cannot help a client after
+        // redirecting it.
         let stat = self.store.stat(&location.key).await.ok()?;
         if stat.size != location.size {
             return None;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use roadstead_access::authorization::Permit;
-use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::cache::entry::ContentKind;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
@@ -27,13 +27,14 @@ pub(super) struct BlobCandidates<'a> {
 }
 
 impl<'a> BlobCandidates<'a> {
-    /// The first upstream with access to the stored blob.
+    /// The first upstream that is known to have this blob in the requested repository, together with the stored copy.
     pub(super) fn stored(&self) -> Option<&'a (Arc<UpstreamView>, AccessibleContent)> {
         self.looked_up.known.iter().find(|(view, _)| !self.is_manifest(view))
     }
 
-    /// The upstreams to ask, in order. First those with content access to a copy in another region, because that copy
-    /// needs no upstream request. Last those whose download has just failed: its client already had headers, and tries again.
+    /// The upstreams to ask for the blob, in order. An upstream comes first if the blob can be copied for it from
+    /// another region, because that needs no upstream request. Upstreams whose download has just failed come last, so
+    /// that the client's retry goes to another upstream.
     pub(super) fn in_order(&self) -> Vec<Arc<UpstreamView>> {
         let Self { metadata, permit, digest, looked_up, .. } = *self;
         let mut views = metadata.likely_first(permit.registry(), permit.repository(), digest, looked_up);
@@ -58,12 +59,14 @@ impl<'a> BlobCandidates<'a> {
         }
     }
 
-    /// Whether another region has a copy that an upstream may read now.
+    /// Whether the blob can be copied from another region for this upstream. The upstream must be known to have the
+    /// blob in this repository, and a region with a copy must be readable now.
     pub(super) fn has_copy(&self, view: &UpstreamView) -> bool {
         self.looked_up.access(view).is_some() && self.regions.may_have(&self.looked_up.elsewhere.copies)
     }
 
-    /// Whether an upstream has the digest as a manifest: as its own manifests declare it, else as it was delivered.
+    /// Whether the digest is a manifest at this upstream. The descriptor in a parent manifest decides; without a
+    /// descriptor, the way in which the content was fetched decides.
     fn is_manifest(&self, view: &UpstreamView) -> bool {
         let Self { metadata, permit, digest, looked_up, .. } = *self;
         let named = metadata.descriptor(view, permit.repository(), digest).map(|child| child.kind);

@@ -1,10 +1,10 @@
-//! Asks for the lease of a blob, and decides from the response whether this gateway downloads it, follows another gateway or reads
-//! the object store.
+//! Requests the lease for a blob: the exclusive right to download it for the region. The response decides whether this
+//! gateway downloads the blob, streams it from another gateway, or reads it from the object store.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_base::metadata::configuration_watch::Snapshots;
+use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_proto::cache::entry::{BlobLocation, ContentAccess};
 use roadstead_proto::cache::lease::{Holder, LeaseKey};
 use roadstead_proto::epoch::Revision;
@@ -15,17 +15,18 @@ use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use super::state::{Coordination, LostHolder, State};
-use crate::cluster::leases::{HeldLease, LeaseResponse, Session};
+use crate::cluster::session::{HeldLease, LeaseResponse, Session};
 use crate::fetch::content_access::ContentAccessChecker;
-use crate::fetch::in_flight::error::DownloadError;
+use crate::fetch::error::FetchError;
 use crate::fetch::in_flight::{Download, DownloadState};
 use crate::metadata_cache::{AccessibleContent, MetadataCache};
 
 /// How long to wait for another gateway's lease to end before it is checked again.
 const HOLDER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long to wait for a lease holder that is unreachable but keeps its session alive. Longer than the session
-/// timeout, so that a gateway that is down loses its lease before this one downloads as well.
+/// How long to wait for an unreachable gateway that holds the download lease, before this gateway downloads the blob
+/// too. It is longer than the time after which a crashed gateway loses its leases, so only a network partition causes a
+/// second download.
 const PEER_UNREACHABLE_MAX: Duration = Duration::from_secs(6);
 
 pub struct LeaseAcquirer {
@@ -35,7 +36,8 @@ pub struct LeaseAcquirer {
     pub access: Arc<ContentAccessChecker>,
 }
 
-/// The gateways of a region share one download of a digest from a source.
+/// The key of the lease (the exclusive right to download) for this blob. Gateways share one download if the region, the
+/// upstream's address and account, and the digest are all equal.
 pub(super) fn lease_key(session: &Session, download: &Download) -> LeaseKey {
     LeaseKey::Blob { region: session.region().clone(), source: download.source.clone(), digest: download.digest() }
 }
@@ -46,7 +48,8 @@ fn end(download: &Download, result: DownloadState) -> State {
 }
 
 impl LeaseAcquirer {
-    /// Asks for the lease until the response leads to another state. `has_bytes` is set if a part of the blob has arrived.
+    /// Requests the lease (the exclusive right to download the blob) until the response decides the download's next
+    /// state. `has_bytes` is set if a part of the blob has already arrived.
     pub(super) async fn acquire(&self, download: &Download, lost: Option<LostHolder>, has_bytes: bool) -> State {
         let target = download.target();
         let until = Instant::now() + self.access.answer_timeout;
@@ -60,12 +63,13 @@ impl LeaseAcquirer {
                 Ok(LeaseResponse::Held(lease)) => Some(self.with_lease(download, lease, has_bytes).await),
                 Ok(LeaseResponse::HeldElsewhere(holder)) => self.behind_holder(download, holder, lost, until).await,
                 Ok(LeaseResponse::Stored(stored)) => self.with_stored(download, *stored),
-                // The upstream was changed or removed, so the result could not be recorded.
+                // The lease is refused because the upstream was changed or removed. The blob is still downloaded for
+                // the waiting clients, but is not stored.
                 Err(MetaError::Refused(refusal)) => {
                     debug!(%refusal, digest = %download.digest(), "no lease: downloading without recording");
                     Some(State::Lead(Coordination::Uncoordinated))
                 }
-                // The session has noted that the metadata is unavailable, which ends the loop.
+                // `Session::acquire` has marked the metadata store as unavailable, so the loop condition is now false.
                 Err(error) => {
                     debug!(%error, digest = %download.digest(), "no lease");
                     None
@@ -78,19 +82,22 @@ impl LeaseAcquirer {
         self.without_metadata(download)
     }
 
-    /// While the metadata takes no writes, each gateway downloads for its own clients. Such outages are rare and short, so a
-    /// second way to elect one gateway would cost more than the downloads that it saves.
+    /// The next state of a download while the metadata store accepts no writes, and so grants no download leases. Each
+    /// gateway then downloads for its own clients. Such outages are rare and short, so a fallback election of one
+    /// gateway would cost more than the duplicate downloads.
     fn without_metadata(&self, download: &Download) -> State {
         // No client waits for a prefetch, so it is not worth a download that other gateways may repeat.
         if download.priority().is_prefetch() {
-            return end(download, DownloadState::Failed(DownloadError::Abandoned));
+            return end(download, DownloadState::Failed(FetchError::Abandoned));
         }
-        // The latest revision that this gateway has seen: it knows of no later purge.
+        // Notes the metadata revision at which the download began, so that its result is discarded if the cache is
+        // purged after that. A lease would supply the revision. Without one, the latest revision known to this gateway
+        // is used.
         download.began_at(self.snapshots.applied_revision());
         State::Lead(Coordination::Deferred(self.session.provisional_token()))
     }
 
-    /// The lease holder leads, unless the download has become unnecessary.
+    /// The next state after this gateway got the lease: it downloads the blob, unless the blob was stored meanwhile.
     async fn with_lease(&self, download: &Download, lease: HeldLease, has_bytes: bool) -> State {
         if !has_bytes && download.replaces().is_none() {
             match self.stored_meanwhile(download).await {
@@ -103,7 +110,8 @@ impl LeaseAcquirer {
         State::Lead(Coordination::Leased(lease))
     }
 
-    /// Another gateway holds the lease. It is followed if it can be reached. `None` to ask for the lease again.
+    /// Decides the next state if another gateway holds the download lease. If that gateway is reachable, the blob is
+    /// streamed from it. `None` tells the caller to request the lease again.
     async fn behind_holder(
         &self,
         download: &Download,
@@ -112,9 +120,10 @@ impl LeaseAcquirer {
         until: Instant,
     ) -> Option<State> {
         let has_no_listener = holder.address.is_empty();
-        // A prefetch does not follow: the lease holder stores the blob for all gateways.
+        // A prefetch ends here, because the gateway that holds the download lease stores the blob for all gateways. A
+        // client's download fails if that gateway accepts no connections from peers and has not finished in time.
         if download.priority().is_prefetch() || (has_no_listener && Instant::now() >= until) {
-            return Some(end(download, DownloadState::Failed(DownloadError::Elsewhere)));
+            return Some(end(download, DownloadState::Failed(FetchError::Elsewhere)));
         }
         let key = lease_key(&self.session, download);
         if has_no_listener {
@@ -122,12 +131,14 @@ impl LeaseAcquirer {
             return None;
         }
         match lost.filter(|lost| lost.token == holder.token).map(|lost| lost.at) {
-            // The holder keeps its session alive but is unreachable: the network between the two gateways is partitioned.
+            // The gateway that holds the download lease still reaches the metadata store, but this gateway cannot reach
+            // it. The network between the two is partitioned, so this gateway downloads the blob too.
             Some(lost_at) if lost_at.elapsed() >= PEER_UNREACHABLE_MAX => {
                 warn!(digest = %download.digest(), address = holder.address, "the gateway that leads a download cannot be reached: downloading beside it");
                 Some(State::Lead(Coordination::Uncoordinated))
             }
-            // The holder may have just handed over. Then this gateway can acquire the lease.
+            // The other gateway may have stopped responding because it has just given up the download. If its lease
+            // ends within the timeout, this gateway requests the lease again.
             Some(_) if self.session.ended(&key, &holder, HOLDER_TIMEOUT).await => None,
             lost_at => {
                 download.began_at(Revision(holder.token.0));
@@ -136,7 +147,8 @@ impl LeaseAcquirer {
         }
     }
 
-    /// The blob is stored. `None` if this gateway cannot read the object: it then asks for a lease to replace it.
+    /// The next state if the metadata reports the blob as stored. `None` if this gateway knows that the object is
+    /// unreadable: the caller then asks for a lease to replace it.
     fn with_stored(&self, download: &Download, (location, access): (BlobLocation, ContentAccess)) -> Option<State> {
         let token = location.key.token;
         if self.metadata.is_unreadable(&location.key) && download.set_replaces(token) != Some(token) {
@@ -145,14 +157,16 @@ impl LeaseAcquirer {
         Some(State::ReadFromStore(Box::new(AccessibleContent { access, location: Some(location) })))
     }
 
-    /// Another download may have stored the blob for another repository between the metadata lookup and the lease. A HEAD request
-    /// then suffices. The read is linearizable, because the nearest node may not have applied the result of the last holder yet.
+    /// Checks whether the blob was stored for another repository while this gateway was acquiring the download lease.
+    /// If so, a HEAD request to the upstream replaces the download. The metadata is read linearizably, because the
+    /// nearest node may not have the result of the previous download yet.
     async fn stored_meanwhile(&self, download: &Download) -> UpstreamAnswer<Option<AccessibleContent>> {
         let target = download.target();
         let views = std::slice::from_ref(&target.view);
         let read = self.metadata.look_up_among(views, &target.repository, &target.digest, Consistency::Linearizable);
         let Ok(looked_up) = read.await else { return UpstreamAnswer::Here(None) };
-        // Another request for this repository has made that HEAD request since the lease was granted.
+        // Another request has meanwhile recorded that this repository may use the stored blob, so the upstream need not
+        // confirm that with a HEAD request.
         if let Some((_, content)) = looked_up.known.first() {
             return UpstreamAnswer::Here(Some(content.clone()));
         }

@@ -1,20 +1,19 @@
-//! Follows the download of another gateway: reads it into a local spool, verifies the digest and serves local clients.
+//! Streams a blob from another gateway that is downloading it. The bytes are buffered here, verified against the
+//! digest, and served to this gateway's clients.
 
 use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::poll_immediate;
-use roadstead_base::metadata::configuration_watch::Snapshots;
-use roadstead_base::metrics::DownloadMetrics;
 use roadstead_base::telemetry::steps;
+use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_proto::cache::entry::{BlobLocation, ContentAccess, ContentKind};
 use roadstead_proto::cache::lease::Holder;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::media_type::MediaType;
 use roadstead_proto::{limits, trace};
 use roadstead_rpc::Dialer;
-use roadstead_upstream::error::UpstreamAnswer;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
@@ -22,29 +21,31 @@ use tracing::{debug, info};
 use super::acquire_lease::lease_key;
 use super::hand_over::LeaderChanges;
 use super::state::{Coordination, LostHolder, State};
-use crate::cluster::leases::Session;
+use crate::cluster::session::Session;
 use crate::fetch::blob_target::BlobTarget;
-use crate::fetch::content_access::ContentAccessChecker;
-use crate::fetch::in_flight::error::DownloadError;
+use crate::fetch::content_access::{Admission, ContentAccessChecker};
+use crate::fetch::error::{FetchError, upstream_fault};
 use crate::fetch::in_flight::verifying_writer::VerifyingWriter;
 use crate::fetch::in_flight::{AdmittedReader, Download, DownloadState, StorageResult};
-use crate::fetch::peer::client::{FollowError, FollowRequest, PeerFollower};
+use crate::fetch::peer::client::{FollowError, PeerFollower};
 use crate::fetch::peer::event::{FollowEvent, UpstreamRepository};
 use crate::metadata_cache::AccessibleContent;
+use crate::metrics::CacheMetrics;
 
-/// Follows downloads. See the module documentation.
+/// Streams a blob from the other gateway that is already downloading it, instead of downloading it from the upstream.
 pub struct Follower {
     pub dialer: Dialer,
     pub session: Arc<Session>,
     pub snapshots: Arc<Snapshots>,
     pub access: Arc<ContentAccessChecker>,
-    pub metrics: DownloadMetrics,
+    pub metrics: CacheMetrics,
     /// Cancelled when the process drains.
     pub draining: CancellationToken,
 }
 
 impl Follower {
-    /// Follows `holder` until the download ends, or until the holder is lost or no longer leads.
+    /// Streams the blob from `holder`, the gateway that is downloading it. Returns the next state when the download
+    /// ends, or when that gateway becomes unreachable or gives the download up.
     pub(super) async fn follow(
         &self,
         download: &Download,
@@ -56,10 +57,10 @@ impl Follower {
         let digest = download.digest();
         let address = &holder.address;
         let key = &lease_key(&self.session, download);
-        let request = FollowRequest { address, key, offset: writer.received_bytes(), gateway: self.session.gateway() };
-        let followed = match PeerFollower::begin(&self.dialer, request).await {
+        let offset = writer.received_bytes();
+        let followed = match PeerFollower::begin(&self.dialer, address, key, offset, self.session.gateway()).await {
             Ok(events) => {
-                self.metrics.followed("began");
+                self.metrics.followed.add("began", 1);
                 trace::step(steps::follows);
                 self.process(events, download, &mut lost_at, changes, writer).await
             }
@@ -67,7 +68,7 @@ impl Follower {
         };
         let outcome = match followed {
             Ok(next) => {
-                self.metrics.followed(if matches!(next, State::Ended) { "ended" } else { "handed_over" });
+                self.metrics.followed.add(if matches!(next, State::Ended) { "ended" } else { "handed_over" }, 1);
                 return next;
             }
             Err(FollowError::HandedOver) => {
@@ -79,7 +80,7 @@ impl Follower {
                 if matches!(error, FollowError::Broke { .. }) { "broke" } else { "unreachable" }
             }
         };
-        self.metrics.followed(outcome);
+        self.metrics.followed.add(outcome, 1);
         if lost_at.is_none() {
             changes.add(writer.received_bytes());
         }
@@ -88,7 +89,8 @@ impl Follower {
         State::HolderLost(lost)
     }
 
-    /// Processes the events of the holder. Clears `lost_at` when the holder begins to send the blob.
+    /// Processes the messages from the gateway that is downloading the blob. When that gateway begins to send the blob,
+    /// this clears `lost_at`, the time since which it has been unreachable.
     async fn process(
         &self,
         mut events: PeerFollower,
@@ -98,16 +100,16 @@ impl Follower {
         writer: &mut VerifyingWriter<'_>,
     ) -> Result<State, FollowError> {
         let target = download.target();
-        // The upstream and repository that the holder downloads for.
+        // The upstream and repository for which the other gateway is downloading the blob.
         let mut downloads_for = None;
         while let Some(event) = self.next_event(&mut events, writer).await? {
             let is_receiving = writer.is_open() && !writer.is_verified();
             match event {
                 FollowEvent::Opened { size, from, began } => {
                     match self.may_read(target, &from, size, writer.is_open()).await {
-                        UpstreamAnswer::Here(true) => {}
-                        UpstreamAnswer::Here(false) => return Ok(State::Lead(Coordination::Uncoordinated)),
-                        UpstreamAnswer::NotHere(not_here) => {
+                        Admission::Admitted => {}
+                        Admission::MustDownload => return Ok(State::Lead(Coordination::Uncoordinated)),
+                        Admission::NotHere(not_here) => {
                             download.enter(DownloadState::NotHere(not_here));
                             break;
                         }
@@ -133,7 +135,8 @@ impl Follower {
                     }
                     download.enter(DownloadState::Verified { size });
                 }
-                // The bytes of a download that is complete, or that has not begun, change nothing.
+                // Data and verification messages are ignored before the blob's body has begun, and after it has been
+                // verified.
                 FollowEvent::Data(_) | FollowEvent::Verified(_) => {}
                 FollowEvent::Recorded(location) => {
                     if let Some(from) = &downloads_for {
@@ -147,43 +150,49 @@ impl Follower {
                     download.enter(DownloadState::NotHere(not_here));
                     break;
                 }
-                // The answer was given to another repository, so this one asks the upstream itself.
+                // The other gateway has given up, or its "not found" applies to a different repository. This gateway
+                // then tries to download the blob itself.
                 FollowEvent::NotHere(..) | FollowEvent::Gone => return Err(FollowError::HandedOver),
-                // The cause may be the network of the holder, so this gateway tries itself.
+                // The failure may be due to the other gateway's network, so this gateway tries to download the blob
+                // itself.
                 FollowEvent::Failed(fault)
                     if fault.may_be_local() && changes.allows_another(writer.received_bytes()) =>
                 {
                     return Err(FollowError::HandedOver);
                 }
-                // An error response or wrong bytes would be the same for this gateway, so the upstream is not asked again.
+                // An error response or wrong bytes would be the same for this gateway, so the upstream is not asked
+                // again.
                 FollowEvent::Failed(fault) => {
-                    let upstream = target.view.upstream.settings.name.clone();
-                    return Ok(State::failed(download, DownloadError::Upstream { upstream, fault }));
+                    return Ok(State::failed(download, upstream_fault(&target.view, fault)));
                 }
             }
         }
         Ok(State::Ended)
     }
 
-    /// Whether a repository may read what a peer downloads. For another repository, its own upstream has to confirm the blob,
-    /// unless the download has begun with that confirmation.
+    /// Whether the repository of `target` may read a blob that another gateway downloads for `upstream` and
+    /// `repository`. If the repositories differ, the upstream of `target` has to confirm that it has the blob.
+    /// `is_begun` skips that confirmation, because it was obtained when the transfer began.
     async fn may_read(
         &self,
         target: &BlobTarget,
         (upstream, repository): &UpstreamRepository,
         size: Option<u64>,
         is_begun: bool,
-    ) -> UpstreamAnswer<bool> {
+    ) -> Admission {
         if target.is_of(*upstream, repository) {
-            return UpstreamAnswer::Here(true);
+            return Admission::Admitted;
         }
         let view = self.snapshots.current().upstream(*upstream);
-        let may_share = view.is_some_and(|view| target.may_share(&view, repository));
-        if may_share && !is_begun { self.access.confirms(target, size).await } else { UpstreamAnswer::Here(may_share) }
+        if !view.is_some_and(|view| target.may_share(&view, repository)) {
+            return Admission::MustDownload;
+        }
+        if is_begun { Admission::Admitted } else { self.access.confirms(target, size).await }
     }
 
-    /// The next event. Before it waits, local clients get what has arrived. `None` if the process is draining and only the storage
-    /// result is outstanding.
+    /// Returns the next message from the gateway that is downloading the blob. Before waiting for it, makes the bytes
+    /// received so far available to local clients. `None` if this process is shutting down and already has the whole
+    /// blob, so that only the message about its storage is missing.
     async fn next_event(
         &self,
         events: &mut PeerFollower,
@@ -199,7 +208,8 @@ impl Follower {
         }
     }
 
-    /// Handles the storage result of the peer.
+    /// Handles the other gateway's message about where it has stored the blob. `location` is `None` if the blob was not
+    /// stored.
     async fn recorded(
         &self,
         download: &Download,
@@ -213,7 +223,6 @@ impl Follower {
                 size: location.size,
                 media_type: MediaType::octet_stream(),
                 kind: ContentKind::Blob,
-                sha1: None,
                 created_at: location.stored_at,
                 create_revision: Revision::default(),
                 upstream_epoch: target.view.upstream.epoch,
@@ -229,25 +238,26 @@ impl Follower {
     }
 }
 
-/// Prepares for a body of the size that the holder's upstream has stated.
-fn open(download: &Download, size: Option<u64>, writer: &mut VerifyingWriter<'_>) -> Result<(), DownloadError> {
+/// Prepares the writer for the blob's bytes. `size` is the size that the upstream stated to the downloading gateway.
+fn open(download: &Download, size: Option<u64>, writer: &mut VerifyingWriter<'_>) -> Result<(), FetchError> {
     if !writer.is_open() {
         download.enter(DownloadState::Receiving { size });
-        // No temporary file: the leader stores the blob.
+        // No temporary file in the store is needed, because the gateway that holds the lease stores the blob.
         writer.open(size, None);
     } else if let (Some(before), Some(now)) = (writer.size(), size)
         && before != now
     {
-        return Err(DownloadError::SizeChanged { before, now });
+        return Err(FetchError::SizeChanged { before, now });
     }
     Ok(())
 }
 
-/// Takes a piece from the peer, unless the blob would become larger than it may be.
-async fn take(piece: Bytes, target: &BlobTarget, writer: &mut VerifyingWriter<'_>) -> Result<(), DownloadError> {
+/// Writes bytes from the other gateway, unless they would exceed the blob's size or the limit for blobs of unknown
+/// size.
+async fn take(piece: Bytes, target: &BlobTarget, writer: &mut VerifyingWriter<'_>) -> Result<(), FetchError> {
     let most = writer.size().or(target.size).unwrap_or(limits::UNSIZED_BLOB_MAX_BYTES);
     if writer.received_bytes() + piece.len() as u64 > most {
-        return Err(DownloadError::TooLarge(most));
+        return Err(FetchError::TooLarge(most));
     }
     writer.write(piece).await
 }

@@ -1,4 +1,5 @@
-//! Why a leading gateway stops its download, and how it lets another one continue.
+//! The reasons why a gateway stops downloading a blob from the upstream, and how it passes the download to another
+//! gateway.
 
 use std::time::Duration;
 
@@ -6,21 +7,22 @@ use roadstead_upstream::error::UpstreamMiss;
 use tracing::{info, warn};
 
 use super::state::{Coordination, State};
-use crate::fetch::in_flight::error::DownloadError;
-use crate::fetch::in_flight::{Download, DownloadState};
+use crate::fetch::error::FetchError;
+use crate::fetch::in_flight::{Download, DownloadState, Followable};
 
-/// Pause after releasing a lease, so that another gateway can acquire it. The others are notified of the release at once.
+/// How long a gateway waits after giving up a download, so that another gateway can acquire the download's lease first.
+/// It can be short, because the other gateways are notified at once.
 const HAND_OVER_PAUSE: Duration = Duration::from_millis(500);
-/// Most changes of the leader without progress. If the third leader gets nothing either, the cause is the upstream. That leader
-/// keeps the download until it times out, so that a slow upstream can still answer.
+/// How often a download may move to another gateway without progress. If the third gateway receives nothing either, the
+/// cause is the upstream. That gateway keeps the download until it times out, so that a slow upstream can still answer.
 const LEADER_CHANGES_MAX: u32 = 2;
 
-/// Counts how often a download has changed its leader without getting further.
+/// Counts how often a download has moved to another gateway without receiving any further bytes.
 #[derive(Default)]
 pub(super) struct LeaderChanges {
     offset: u64,
     count: u32,
-    /// Whether this gateway has led the download and got nothing.
+    /// Whether this gateway has already tried to download the blob and stopped because the upstream sent nothing.
     has_stalled_here: bool,
 }
 
@@ -30,12 +32,14 @@ impl LeaderChanges {
         self.offset = offset;
     }
 
-    /// Whether another gateway should try to get the bytes from `offset` on.
+    /// Whether the download may move to another gateway once more. False if it has moved too often while stuck at byte
+    /// `offset`.
     pub(super) fn allows_another(&self, offset: u64) -> bool {
         self.offset != offset || self.count < LEADER_CHANGES_MAX
     }
 
-    /// Lets the other gateways acquire the lease first, if this one has already stalled as the leader.
+    /// Pauses if this gateway's own attempt at the download has stalled, so that another gateway acquires the download
+    /// lease first.
     pub(super) async fn yield_to_others(&self) {
         if self.has_stalled_here {
             tokio::time::sleep(HAND_OVER_PAUSE).await;
@@ -46,28 +50,31 @@ impl LeaderChanges {
 /// Why a download stopped before its end.
 pub(super) enum Interruption {
     NotHere(UpstreamMiss),
-    Failed(DownloadError),
-    /// The process drains, and another gateway follows.
+    Failed(FetchError),
+    /// This process is shutting down. Another gateway is streaming the download from it, and can take it over.
     HandedOver,
-    /// Nothing arrives, and another gateway follows.
+    /// No bytes arrive from the upstream. Another gateway is streaming the download from this one, and can take it
+    /// over.
     Stalled,
-    /// Another gateway may hold the lease.
+    /// This gateway's registration with the cluster has expired, and its download lease with it. Another gateway may be
+    /// downloading the blob by now.
     LeaseLost,
 }
 
 impl Interruption {
-    /// Label for metrics. `None` if there was nothing to download.
-    pub(super) fn outcome(&self) -> Option<&'static str> {
+    /// Label for metrics.
+    pub(super) fn outcome(&self) -> &'static str {
         match self {
-            Self::NotHere(_) => None,
-            Self::Failed(failure) => Some(failure.reason()),
-            Self::HandedOver => Some("handed_over"),
-            Self::Stalled => Some("stalled"),
-            Self::LeaseLost => Some("lease_lost"),
+            Self::NotHere(_) => "abandoned",
+            Self::Failed(failure) => failure.download_outcome(),
+            Self::HandedOver => "handed_over",
+            Self::Stalled => "stalled",
+            Self::LeaseLost => "lease_lost",
         }
     }
 
-    /// Ends the download, unless another gateway may supply the bytes from `offset` on.
+    /// Decides the next state after a download was interrupted at byte `offset`. A miss or a failure ends the download.
+    /// In the other cases, another gateway may continue it.
     pub(super) async fn next_state(
         self,
         download: &Download,
@@ -96,14 +103,16 @@ impl Interruption {
     }
 }
 
-/// Lets another gateway continue the download. This gateway follows it if it still has readers.
+/// Passes the download to another gateway. If local clients are still reading the blob, this gateway then streams the
+/// rest from that gateway.
 async fn hand_over(download: &Download, coordination: Coordination) -> State {
     info!(digest = %download.digest(), "handing a download over to another gateway");
-    // Releases the lease before the followers are notified.
+    // The download lease is released before the gateways that stream this download are told to stop, so that one of
+    // them can acquire it.
     let released = if let Coordination::Leased(lease) = coordination { Some(lease.release()) } else { None };
-    download.set_can_be_followed(Some(false));
+    download.set_followable(Followable::No);
     if !download.spool().is_read() {
-        download.enter(DownloadState::Failed(DownloadError::Abandoned));
+        download.enter(DownloadState::Failed(FetchError::Abandoned));
         return State::Ended;
     }
     if let Some(released) = released {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use roadstead_base::config::Timeouts;
 use roadstead_base::http_exchange::ExchangeError;
-use roadstead_base::metrics::DownloadMetrics;
 use roadstead_base::telemetry::steps;
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::cache::lease::FetchedContent;
@@ -14,11 +13,12 @@ use roadstead_proto::image::media_type::MediaType;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::{limits, trace};
 use roadstead_storage::blob::{BlobStore, PutBody};
+use roadstead_storage::disk_tier::DiskTier;
 use roadstead_storage::error::StorageError;
-use roadstead_storage::parallel_ranges::ParallelRanges;
 use roadstead_storage::temp_file::TempFile;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::error::UpstreamAnswer;
+use roadstead_upstream::parallel_ranges::ParallelRanges;
 use roadstead_upstream::requests::blob_requests::BlobBody;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -27,37 +27,40 @@ use super::acquire_lease::lease_key;
 use super::hand_over::{Interruption, LeaderChanges};
 use super::stalled_download::stalled;
 use super::state::{Coordination, State};
-use crate::cluster::leases::{HeldLease, Session};
+use crate::cluster::session::{HeldLease, Session};
 use crate::fetch::content_access::ContentAccessChecker;
-use crate::fetch::in_flight::error::DownloadError;
+use crate::fetch::error::FetchError;
+use crate::fetch::in_flight::read_and_resume::UpstreamDownload;
 use crate::fetch::in_flight::retry_budget::RetryBudget;
-use crate::fetch::in_flight::upstream_body::UpstreamDownload;
 use crate::fetch::in_flight::verifying_writer::{VerifiedContent, VerifyingWriter};
 use crate::fetch::in_flight::{Download, DownloadState, ReadLimit, StorageResult};
 use crate::fetch::other_regions::Regions;
 use crate::fetch::record::{RecordTarget, Recorder};
 use crate::fetch::spool::SpoolError;
 use crate::metadata_cache::MetadataCache;
-use crate::stored_objects::{StoreReservation, StoredObjects};
+use crate::metrics::CacheMetrics;
+use crate::stored_objects::{StoreAs, StoreReservation, StoredObjects};
 
-/// Downloads blobs and stores them. See the module documentation.
+/// Downloads a blob from the upstream or another region, stores it, and records it in the metadata.
 pub struct Leader {
     pub client: Arc<UpstreamClient>,
     pub ranges: Option<ParallelRanges>,
     pub regions: Arc<Regions>,
     pub metadata: Arc<MetadataCache>,
     pub store: Arc<dyn BlobStore>,
+    pub disk: Option<Arc<DiskTier>>,
     pub recorder: Arc<Recorder>,
     pub access: Arc<ContentAccessChecker>,
     pub session: Arc<Session>,
     pub objects: Arc<StoredObjects>,
     pub timeouts: Timeouts,
-    pub metrics: DownloadMetrics,
+    pub metrics: CacheMetrics,
     /// Cancelled when the process drains.
     pub draining: CancellationToken,
 }
 
-/// One turn of this gateway as the leader of a download.
+/// The context for one period in which this gateway downloads a blob from the upstream. There can be several such
+/// periods, because a download can move to another gateway and back.
 #[derive(Clone, Copy)]
 struct Turn<'a> {
     download: &'a Download,
@@ -67,26 +70,28 @@ struct Turn<'a> {
 
 /// Where the bytes of a download are stored.
 struct Destination {
-    /// `None` for an uncoordinated download.
+    /// The key of the object. `None` if the download has no lease and is not stored.
     key: Option<ObjectKey>,
-    /// `None` if the store has no room.
+    /// The space that is reserved for the blob in the object store. `None` if the store has no room.
     reservation: Option<StoreReservation>,
 }
 
 impl Destination {
-    /// `None` if the bytes are only served.
+    /// The key of the object to write. `None` if the bytes are served and not stored.
     fn object(&self) -> Option<ObjectKey> {
         self.key.filter(|_| self.reservation.is_some())
     }
 
-    /// Drops the reservation if the store has no room for this size.
+    /// Adjusts the reserved space in the object store to `size`. If the store has no room for that, the reservation is
+    /// dropped and the blob is not stored.
     fn resize(&mut self, size: Option<u64>) {
         self.reservation.take_if(|reservation| size.is_some_and(|size| !reservation.resize(size)));
     }
 }
 
 impl Leader {
-    /// Downloads the missing bytes, stores the blob and records it.
+    /// Downloads the bytes of the blob that this gateway does not have yet, stores the blob, and records it in the
+    /// metadata.
     pub(super) async fn lead(
         &self,
         download: &Download,
@@ -98,29 +103,27 @@ impl Leader {
         let reservation = self.objects.reserve(
             download.target().requester.group,
             download.target().size,
-            download.replaces().is_some(),
+            download.replaces().map_or(StoreAs::New, |_| StoreAs::Replacement),
         );
         if reservation.is_none() && download.priority().is_prefetch() {
-            return State::failed(download, DownloadError::Spool(SpoolError::Unread));
+            return State::failed(download, FetchError::Spool(SpoolError::Unread));
         }
         if reservation.is_none() && !self.objects.has_other_owner() {
             trace::step(|| steps::not_stored("the store or the group has reached its limit"));
         }
         let mut destination = Destination { key: coordination.object(download), reservation };
         let _held = destination.object().map(|object| self.objects.hold(object));
-        let unrecorded = self.metrics.unrecorded();
-        let running = self.metrics.download_began();
+        let unrecorded = self.metrics.unrecorded.begin();
+        let running = self.metrics.downloads_running.begin();
 
-        // Download. All bytes may have come from another gateway, which did not store them.
+        // Download the missing bytes. None are missing if another gateway has sent the whole blob and did not store it.
         let turn = Turn { download, lease: coordination.lease(), changes };
         let downloaded =
             if writer.is_verified() { Ok(false) } else { self.download(turn, writer, &mut destination).await };
         let is_uploaded = match downloaded {
             Ok(is_uploaded) => is_uploaded,
             Err(interruption) => {
-                if let Some(outcome) = interruption.outcome() {
-                    running.ended(outcome);
-                }
+                self.metrics.downloads.add(interruption.outcome(), 1);
                 if matches!(&interruption, Interruption::Failed(failure) if failure.is_damage())
                     && download.copied().is_none()
                 {
@@ -131,22 +134,26 @@ impl Leader {
             }
         };
 
-        // Store what was not uploaded on the way.
-        let Some(content) = writer.take_verified() else { return State::failed(download, DownloadError::Abandoned) };
+        // Store the blob, unless it was uploaded during the download.
+        let Some(content) = writer.take_verified() else { return State::failed(download, FetchError::Abandoned) };
         let object = content.temp_file.as_ref().map(|temp_file| *temp_file.key()).or(destination.object());
         let size = content.size;
         let is_stored = is_uploaded || self.store(download, object, content).await;
-        running.ended(if is_stored { "stored" } else { "not_stored" });
+        self.metrics.downloads.add(if is_stored { "stored" } else { "not_stored" }, 1);
+        drop(running);
 
         // Record the object in the metadata.
         if let Some(object) = object.filter(|_| is_stored) {
             self.record(download, coordination, object, size).await;
-            destination.reservation.into_iter().for_each(StoreReservation::stored);
+            if let Some(reservation) = destination.reservation {
+                reservation.stored();
+            }
         }
         State::Ended
     }
 
-    /// Downloads the missing bytes, and uploads them from the spool at the same time. Returns whether the upload succeeded.
+    /// Downloads the missing bytes of the blob, and uploads them to the object store as they arrive. Returns whether
+    /// the upload succeeded.
     async fn download(
         &self,
         turn: Turn<'_>,
@@ -164,7 +171,7 @@ impl Leader {
             UpstreamAnswer::NotHere(not_here) => return Err(Interruption::NotHere(not_here)),
         };
 
-        // A body that is written to the store's temporary file needs no upload.
+        // If the blob is written directly to a temporary file of the object store, no separate upload is needed.
         let upload = self.upload(download, destination.object().filter(|_| !writer.has_temp_file()));
         let stop_upload = CancellationToken::new();
         let growing = destination.reservation.as_mut().filter(|_| writer.size().or(download.target().size).is_none());
@@ -178,7 +185,8 @@ impl Leader {
         received.map(|()| is_uploaded == Some(true))
     }
 
-    /// Reads the body to its end and verifies it, unless another gateway is to continue.
+    /// Reads the upstream's response body to its end and verifies the digest. Stops early if the download has to move
+    /// to another gateway.
     async fn receive(
         &self,
         turn: Turn<'_>,
@@ -197,7 +205,8 @@ impl Leader {
             Ok(()) => writer.finish().await,
             Err(failure) => Err(failure),
         };
-        // A failure also ends the upload, which reads from the download.
+        // Publishes the result to all readers of the download. The upload to the object store is one of them, so a
+        // failure also ends the upload.
         download.enter(
             verified
                 .clone()
@@ -206,14 +215,15 @@ impl Leader {
         verified.map_err(Interruption::Failed)
     }
 
-    /// Requests the missing bytes, and prepares the writer and the destination for the size that the upstream states.
+    /// Requests the missing bytes of the blob. Then prepares `writer` and the reserved space in the object store for
+    /// the size that the response states.
     async fn open(
         &self,
         download: &Download,
         destination: &mut Destination,
         writer: &mut VerifyingWriter<'_>,
         budget: &mut RetryBudget,
-    ) -> Result<UpstreamAnswer<BlobBody>, DownloadError> {
+    ) -> Result<UpstreamAnswer<BlobBody>, FetchError> {
         let upstream = self.upstream(download);
         if writer.is_open() {
             destination.resize(writer.size());
@@ -233,24 +243,19 @@ impl Leader {
         };
         download.enter(DownloadState::Receiving { size: body.size });
         destination.resize(body.size);
-        // A prefetch has no reader, and without a file in the store its bytes would not be kept.
+        // `create_temp_file` returns an error only for a prefetch. No client reads a prefetch, so it is abandoned if
+        // its bytes cannot be written to the object store.
         let temp_file = self.create_temp_file(download, destination.object().as_ref(), body.size).await;
-        writer.open(body.size, temp_file.map_err(|_| DownloadError::Spool(SpoolError::Unread))?);
+        writer.open(body.size, temp_file.map_err(|_| FetchError::Spool(SpoolError::Unread))?);
         Ok(UpstreamAnswer::Here(body))
     }
 
     fn upstream<'a>(&'a self, download: &'a Download) -> UpstreamDownload<'a> {
-        UpstreamDownload {
-            client: &self.client,
-            ranges: self.ranges.as_ref(),
-            metrics: &self.metrics,
-            timeouts: self.timeouts,
-            download,
-        }
+        UpstreamDownload { client: &self.client, ranges: self.ranges.as_ref(), timeouts: self.timeouts, download }
     }
 
-    /// Opens another region's copy for the missing bytes, if content access permits it. If the copy breaks off, the
-    /// upstream is asked for the rest.
+    /// Opens another region's copy of the blob at `offset`. This requires a record that the upstream has the blob in
+    /// this repository. If the copy breaks off, the upstream is asked for the rest.
     async fn open_copy(&self, download: &Download, offset: u64) -> Option<BlobBody> {
         if self.regions.is_empty() {
             return None;
@@ -273,8 +278,9 @@ impl Leader {
         Some(BlobBody { offset, size, body: body.boxed(), is_from_upstream: false, ranges_at: None })
     }
 
-    /// Completes when another gateway is to continue the download. Before the body has begun, a stall is the only reason. A download
-    /// without a lease has no followers, and runs to its end.
+    /// Completes when this gateway should leave the download to another one: the download has stalled, the process is
+    /// shutting down, or the download lease is lost. Before the response body has begun, only a stall counts. Never
+    /// completes for a download without a lease, because no other gateway can take that over.
     async fn interrupted(&self, Turn { download, lease, changes }: Turn<'_>, has_body: bool) -> Interruption {
         let Some(lease) = lease else { return std::future::pending().await };
         let is_drained = async {
@@ -288,11 +294,11 @@ impl Leader {
         }
     }
 
-    /// The store's temporary file for a body that exceeds the memory of a spool. Without one, the body goes through the
-    /// spool folder.
+    /// Creates a temporary file in the object store for a blob that may not fit in memory. If this returns `None`, a
+    /// large blob is buffered in the gateway's own directory for temporary files.
     ///
     /// # Errors
-    /// If the store has no file for a prefetch.
+    /// If the file cannot be created and the download is a prefetch.
     async fn create_temp_file(
         &self,
         download: &Download,
@@ -312,7 +318,8 @@ impl Leader {
         }
     }
 
-    /// Turns the temporary file into the object, or uploads a body that was held in memory.
+    /// Stores a verified blob, and returns whether that succeeded. A blob in a temporary file of the object store is
+    /// committed in place. Any other blob is uploaded.
     async fn store(&self, download: &Download, object: Option<ObjectKey>, content: VerifiedContent) -> bool {
         match content.temp_file {
             Some(temp_file) => self.recorder.commit(temp_file).await,
@@ -326,7 +333,7 @@ impl Leader {
         reader.set_upload();
         let size = download.size().or(download.target().size);
         let bytes = download.stream(reader, 0..u64::MAX, ReadLimit::Parts(size));
-        let body = bytes.map(|item| item.map_err(DownloadError::into_body_error)).boxed();
+        let body = bytes.map(|item| item.map_err(FetchError::into_body_error)).boxed();
         self.recorder.upload(&object, PutBody::verified(body).with_size(size)).await
     }
 
@@ -356,7 +363,8 @@ impl Leader {
     }
 }
 
-/// Reserves room for a body of unknown size as it arrives. If there is none, the rest is neither uploaded nor written to a file.
+/// Grows the reservation in the store while a body of unknown size arrives. If the store has no more room, the rest of
+/// the body is neither uploaded nor written to a file.
 async fn reserve_received(
     download: &Download,
     reservation: Option<&mut StoreReservation>,

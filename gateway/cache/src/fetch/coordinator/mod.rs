@@ -1,4 +1,5 @@
-//! Decides where the bytes of a download come from: the upstream, the gateway that holds the lease, or the object store.
+//! Decides where the bytes of a download come from: the upstream, the gateway that holds the lease, or the object
+//! store.
 //!
 //! Each download has one task, which belongs to no client. It moves through the states of `State`:
 //!
@@ -9,7 +10,8 @@
 //!        └─────────── handed over, lease or holder lost, object unreadable ────┘
 //! ```
 //!
-//! The lease is the only election. While none is granted, each gateway downloads for its own clients and records the result later.
+//! Only the lease decides which gateway downloads. While the metadata grants no leases, each gateway downloads for its
+//! own clients and records the result later.
 
 mod acquire_lease;
 mod follow;
@@ -29,10 +31,11 @@ use self::read_from_store::read_from_store;
 pub(super) use self::state::{Coordination, State};
 use super::content_access::ContentAccessChecker;
 use super::download_limits::DownloadLimits;
-use super::in_flight::Download;
 use super::in_flight::verifying_writer::VerifyingWriter;
+use super::in_flight::{Download, Followable};
 
-/// Runs the downloads of this gateway. See the module documentation.
+/// Runs the blob downloads of this gateway. For each one, it requests the lease (the exclusive right to download). It
+/// then fetches the blob from the upstream, from the gateway that has the lease, or from the object store.
 pub struct Coordinator {
     acquirer: LeaseAcquirer,
     leader: Leader,
@@ -45,7 +48,7 @@ impl Coordinator {
         Self { acquirer, leader, follower, limits: DownloadLimits::new() }
     }
 
-    /// Cancelled when the process prepares for its end.
+    /// Cancelled when the process begins to shut down.
     pub(super) fn draining(&self) -> &CancellationToken {
         &self.leader.draining
     }
@@ -58,32 +61,34 @@ impl Coordinator {
     pub(super) async fn run(&self, download: &Download, mut state: State) {
         let source = &download.target().view.source;
         let mut slot = Some(self.limits.lead(download.requesters(), source).await);
-        let mut writer = VerifyingWriter::new(download, self.leader.store.disk_tier(), self.leader.timeouts.standstill);
+        let mut writer = VerifyingWriter::new(download, self.leader.disk.as_ref(), self.leader.timeouts.standstill);
         let mut changes = LeaderChanges::default();
         loop {
             state = match state {
                 State::AcquireLease => {
-                    download.set_can_be_followed(None);
+                    download.set_followable(Followable::Undecided);
                     self.acquirer.acquire(download, None, writer.is_open()).await
                 }
                 State::HolderLost(lost) => {
-                    download.set_can_be_followed(None);
+                    download.set_followable(Followable::Undecided);
                     self.acquirer.acquire(download, Some(lost), writer.is_open()).await
                 }
                 State::Lead(coordination) => {
                     if slot.is_none() {
                         slot = Some(self.limits.lead(download.requesters(), source).await);
                     }
-                    download.set_can_be_followed(Some(coordination.lease().is_some()));
+                    download.set_followable(coordination.lease().map_or(Followable::No, |_| Followable::Yes));
                     self.leader.lead(download, coordination, &mut changes, &mut writer).await
                 }
                 State::Follow { holder, lost_at } => {
-                    // A follower must not block downloads that this gateway leads: the gateway it follows may be
-                    // waiting for one of them.
+                    // While this gateway streams the blob from another gateway, the download does not count against the
+                    // limit on upstream downloads. The other gateway may itself be waiting for a download here, so that
+                    // could deadlock.
                     drop(slot.take());
                     let _following = self.limits.follow(download.requesters(), source).await;
-                    // Otherwise two gateways could follow each other.
-                    download.set_can_be_followed(Some(false));
+                    // While this gateway streams the blob from another gateway, no gateway may stream it from here.
+                    // Otherwise two gateways could wait for each other.
+                    download.set_followable(Followable::No);
                     self.follower.follow(download, &holder, lost_at, &mut changes, &mut writer).await
                 }
                 State::ReadFromStore(content) => {

@@ -8,7 +8,7 @@ use tracing::warn;
 
 use super::state::{Coordination, State};
 use crate::fetch::content_access::ContentAccessChecker;
-use crate::fetch::in_flight::error::DownloadError;
+use crate::fetch::error::FetchError;
 use crate::fetch::in_flight::verifying_writer::VerifyingWriter;
 use crate::fetch::in_flight::{Download, DownloadState};
 use crate::metadata_cache::AccessibleContent;
@@ -22,19 +22,21 @@ pub(super) async fn read_from_store(
     writer: &mut VerifyingWriter<'_>,
 ) -> State {
     if !writer.is_open() {
-        // The readers read the object themselves.
+        // No bytes were sent yet, so the clients can read the stored object directly.
         download.enter(DownloadState::AlreadyStored(Box::new(content)));
         access.record_readers(download).await;
         return State::Ended;
     }
     if !writer.is_verified() {
-        let Some(location) = content.location else { return State::failed(download, DownloadError::Abandoned) };
+        let Some(location) = content.location else { return State::failed(download, FetchError::Abandoned) };
         match read_rest(store, location, writer).await {
             Ok(Ok(())) => download.enter(DownloadState::Verified { size: writer.received_bytes() }),
             Ok(Err(failure)) => return State::failed(download, failure),
             Err(error) => {
                 warn!(object = %location.key, %error, "an object that another gateway stored cannot be read: the rest is downloaded");
-                // The first unreadable object is replaced. A second one means that the store itself fails, so it is bypassed.
+                // The stored object is unreadable. The first time, the blob is downloaded again to replace it. The
+                // second time, the object store is assumed to be failing, and the blob is downloaded without being
+                // stored.
                 return match download.set_replaces(location.key.token) {
                     None => State::AcquireLease,
                     Some(_) => State::Lead(Coordination::Uncoordinated),
@@ -46,12 +48,13 @@ pub(super) async fn read_from_store(
     State::Ended
 }
 
-/// The outer error is that of the store. The inner error ends the download.
+/// Copies the missing bytes of the blob from the stored object into `writer`. The outer error means that the object
+/// could not be read. The inner error comes from `writer`, and ends the download.
 async fn read_rest(
     store: &dyn BlobStore,
     location: BlobLocation,
     writer: &mut VerifyingWriter<'_>,
-) -> Result<Result<(), DownloadError>, StorageError> {
+) -> Result<Result<(), FetchError>, StorageError> {
     let mut bytes = store.get(&location.key, location.size, writer.received_bytes()..location.size).await?;
     while let Some(piece) = bytes.next().await {
         if let Err(failure) = writer.write(piece?).await {

@@ -8,18 +8,21 @@ use roadstead_upstream::UpstreamClient;
 use super::hand_over::LeaderChanges;
 use crate::fetch::in_flight::Download;
 
-/// How often the progress of a download is compared within the time after which it counts as stalled.
+/// How often the progress of a download is checked within the stall timeout.
 const STALL_CHECKS: u32 = 6;
 
-/// Completes when other gateways have waited in vain for `limit`, and may have a better connection to the upstream. They first get
-/// all that has arrived, so that the upstream does not send it again.
+/// Completes when a download has made no progress for `limit` while other gateways are streaming it from this one. One
+/// of them may have a better connection to the upstream. Sending bytes to these gateways counts as progress, so that
+/// they get all downloaded bytes before one of them takes over.
 pub(super) async fn stalled(download: &Download, client: &UpstreamClient, limit: Duration, changes: &LeaderChanges) {
     let mut last = None;
     let mut checks = 0;
     loop {
         download.followed().await;
         let progress = download.transferred();
-        // An unbacked spool waits for its readers. A rate limit applies to all gateways, and so does a slow proxy.
+        // Another gateway would do no better in three cases, so they do not count as a stall. The download is buffered
+        // only in memory and waits for slow clients, the upstream limits the rate, or the upstream is still preparing
+        // the blob.
         let is_waiting = download.spool().is_unbacked()
             || client.is_rate_limited(&download.target().view)
             || download.is_being_prepared.load(Ordering::Relaxed);

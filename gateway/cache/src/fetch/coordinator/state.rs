@@ -5,24 +5,26 @@ use roadstead_proto::cache::lease::Holder;
 use roadstead_proto::epoch::FencingToken;
 use tokio::time::Instant;
 
-use crate::cluster::leases::HeldLease;
+use crate::cluster::session::HeldLease;
+use crate::fetch::error::FetchError;
 use crate::fetch::in_flight::Download;
-use crate::fetch::in_flight::error::DownloadError;
 use crate::metadata_cache::AccessibleContent;
 
-/// What the task of a download does next. The bytes that have arrived, and their hash, are kept from one state to the next.
+/// What the task of a download does next. The bytes that have arrived, and their hash, are kept from one state to the
+/// next.
 pub(crate) enum State {
-    /// Asks the metadata for the lease.
+    /// Asks the metadata store for the lease: the exclusive right to download the blob for the region.
     AcquireLease,
     /// Downloads from the upstream.
     Lead(Coordination),
-    /// Reads the download of the gateway that holds the lease.
+    /// Streams the blob from the other gateway that is downloading it.
     Follow {
         holder: Holder,
-        /// Set if earlier attempts to follow this holder have failed.
+        /// Since when the other gateway has been unreachable, if earlier attempts to stream from it have failed.
         lost_at: Option<Instant>,
     },
-    /// The holder could not be followed. Asks for the lease again, and waits a limited time if the holder keeps it.
+    /// Streaming from the gateway that holds the download lease has failed. This gateway requests the lease again, and
+    /// waits a limited time if the other gateway keeps it.
     HolderLost(LostHolder),
     /// Another gateway has stored the blob meanwhile. Reads the rest from the object store.
     ReadFromStore(Box<AccessibleContent>),
@@ -31,28 +33,31 @@ pub(crate) enum State {
 }
 
 impl State {
-    pub(super) fn failed(download: &Download, failure: DownloadError) -> Self {
+    pub(super) fn failed(download: &Download, failure: FetchError) -> Self {
         download.fail(failure);
         Self::Ended
     }
 }
 
-/// A lease holder that could not be followed.
+/// A gateway that holds the download lease for a blob, but from which the blob could not be streamed.
 #[derive(Clone, Copy)]
 pub(crate) struct LostHolder {
-    /// Identifies the lease.
+    /// The number that identifies the other gateway's download lease.
     pub(super) token: FencingToken,
     pub(super) at: Instant,
 }
 
 /// How a download from the upstream is coordinated with other gateways. Decides whether its result is stored.
 pub(crate) enum Coordination {
-    /// This gateway holds the lease and stores the blob. Only such a download can be followed by other gateways.
+    /// This gateway holds the lease (the exclusive right to download the blob) and stores the blob. Other gateways can
+    /// stream a download only in this case.
     Leased(HeldLease),
-    /// The metadata takes no writes. The blob is served to local clients, stored under this provisional token, and recorded when
-    /// the metadata is back. Other gateways may download it too: the first record wins, and the other objects are deleted.
+    /// The metadata store accepts no writes, so no download lease is available. The blob is served to local clients,
+    /// stored under a key with this random token, and recorded when the metadata store is back. If other gateways store
+    /// it too, the first record wins and the other objects are deleted.
     Deferred(FencingToken),
-    /// The blob is served to local clients and not stored, because another download holds the lease or no lease is possible.
+    /// The blob is served to local clients and not stored. Either another gateway has the exclusive right (lease) to
+    /// download and store it, or no such lease can be obtained.
     Uncoordinated,
 }
 

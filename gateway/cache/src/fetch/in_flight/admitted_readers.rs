@@ -1,4 +1,4 @@
-//! The repositories that may read a running download besides the one it was started for.
+//! Tracks which repositories may read a running blob download that was started for a different repository.
 
 use std::collections::HashMap;
 
@@ -8,11 +8,12 @@ use roadstead_proto::image::name::RepositoryName;
 
 use crate::fetch::blob_target::BlobTarget;
 
-/// The repositories that may read a download besides the one it was started for.
+/// The repositories that may read a running blob download that was started for a different repository.
 #[derive(Debug, Default)]
 pub(super) struct AdmittedReaders {
     by_repository: HashMap<(UpstreamId, RepositoryName), AdmittedReader>,
-    /// The bytes are recorded. A reader admitted from now on records its own content access.
+    /// Whether the downloaded blob is already recorded in the metadata. If a repository is added after that, the caller
+    /// has to record that the repository may use the blob.
     is_recorded: bool,
 }
 
@@ -20,7 +21,8 @@ pub(super) struct AdmittedReaders {
 #[derive(Debug, Clone)]
 pub(crate) struct AdmittedReader {
     pub(crate) target: BlobTarget,
-    /// The revision before the upstream was asked.
+    /// The revision of the metadata before the upstream was asked for the blob. If the repository's cache was cleared
+    /// at a later revision, its right to use the blob is not recorded.
     pub(crate) began: Revision,
 }
 
@@ -29,14 +31,14 @@ impl AdmittedReaders {
         self.by_repository.contains_key(&(upstream, repository.clone()))
     }
 
-    /// Adds a reader. Returns whether the bytes are already recorded.
+    /// Lets a repository read the download. Returns whether the blob is already recorded in the metadata.
     pub(super) fn admit(&mut self, reader: AdmittedReader) -> bool {
         let key = (reader.target.view.upstream.id, reader.target.repository.clone());
         self.by_repository.insert(key, reader);
         self.is_recorded
     }
 
-    /// Marks the bytes as recorded. Returns the readers admitted so far.
+    /// Notes that the blob is now recorded in the metadata. Returns the repositories that were added so far.
     pub(super) fn mark_recorded(&mut self) -> Vec<AdmittedReader> {
         self.is_recorded = true;
         self.by_repository.values().cloned().collect()

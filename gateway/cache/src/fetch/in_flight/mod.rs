@@ -1,4 +1,5 @@
-//! One running download of a blob, which any number of clients read. This folder knows no lease and no other gateway.
+//! One running download of a blob, which any number of clients read. The bytes are buffered in a *spool* (memory, then
+//! files). Which gateway of the cluster downloads the blob is decided in the `coordinator` module.
 //!
 //! ```text
 //!   upstream ──► verifying writer ──► spool ──► readers (each at its own pace, up to the held-back end)
@@ -15,11 +16,10 @@
 //! ```
 
 mod admitted_readers;
-pub(crate) mod error;
 pub(crate) mod priority;
 mod progress;
+pub(crate) mod read_and_resume;
 pub(crate) mod retry_budget;
-pub(crate) mod upstream_body;
 pub(crate) mod verifying_writer;
 
 use std::borrow::Borrow;
@@ -39,36 +39,34 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_upstream::error::UpstreamFault;
 use tokio::sync::watch;
-use tokio::time::Instant;
 use tracing::warn;
 
 pub(super) use self::admitted_readers::AdmittedReader;
 use self::admitted_readers::AdmittedReaders;
-use self::error::DownloadError;
 use self::priority::DownloadPriority;
 use self::progress::DownloadProgress;
-pub(super) use self::progress::{DownloadState, ReadLimit, StorageResult};
+pub(super) use self::progress::{DownloadState, Followable, ReadLimit, StorageResult};
 use super::blob_target::BlobTarget;
+use super::error::FetchError;
 use super::hold_back_last_bytes::readable_unverified;
 use super::spool::{Spool, SpoolReader};
 use crate::metadata_cache::CacheGeneration;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::limits::concurrency::Requesters;
 
-/// Counts another gateway as a follower until dropped.
+/// Held while another gateway reads this download. Dropping it decrements the download's count of such gateways.
 pub(super) struct FollowerGuard(Arc<Download>);
 
 impl FollowerGuard {
-    /// Counts bytes that are sent to this follower.
+    /// Adds `bytes` to the total that this download has sent to other gateways.
     pub(super) fn count(&self, bytes: usize) {
         self.0.relayed.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Completes when the download can no longer be followed.
+    /// Completes when this gateway stops offering the download to other gateways.
     pub(super) async fn dismissed(&self) {
-        let mut can_be_followed = self.0.can_be_followed.subscribe();
         // The sender belongs to the download, which this guard keeps alive.
-        drop(can_be_followed.wait_for(|can| *can != Some(true)).await);
+        drop(self.0.followable.subscribe().wait_for(|now| *now != Followable::Yes).await);
     }
 }
 
@@ -83,36 +81,39 @@ pub(super) struct Download {
     /// The request that started the download.
     target: BlobTarget,
     pub(super) source: SourceId,
-    pub(super) requested_at: Instant,
-    /// The cache generation when the blob was requested. After a later purge, the result is not cached.
+    /// The value of the cache's invalidation counter when the blob was requested. If the cache is cleared after that,
+    /// the result of the download is not cached.
     generation: CacheGeneration,
     priority: DownloadPriority,
     spool: Arc<Spool>,
     progress: watch::Sender<DownloadProgress>,
-    /// Whether other gateways can follow this download. `None` until that is decided.
-    can_be_followed: watch::Sender<Option<bool>>,
+    followable: watch::Sender<Followable>,
     storage_result: watch::Sender<StorageResult>,
-    /// The earliest revision at which this gateway, or one that it followed, asked the upstream; `u64::MAX` before that. A purge
-    /// after this revision invalidates the result.
+    /// The metadata revision at which the upstream was first asked for the blob, by this gateway or by a gateway that
+    /// relayed the bytes. `u64::MAX` until then. If the cache is cleared at a later revision, the download is not
+    /// recorded.
     began: AtomicU64,
-    /// The missing or damaged object that this download replaces.
+    /// Identifies the stored copy of the blob that this download replaces, if that copy is missing or damaged.
     replaces: Mutex<Option<FencingToken>>,
-    /// Set if bytes come from another region's bucket: the content access that permits the copy. The rest may still
-    /// have come from an upstream.
+    /// Set if the blob is copied from another region's bucket. Holds the metadata record that lets the repository use
+    /// the blob. If the copy breaks off, the rest of the bytes come from an upstream.
     copied: OnceLock<ContentAccess>,
     /// The clients that requested the blob.
     requesters: Requesters,
-    /// Number of gateways that follow.
+    /// Number of other gateways that read this download.
     followers: watch::Sender<usize>,
-    /// Bytes sent to them.
+    /// Bytes sent to other gateways that read this download.
     relayed: AtomicU64,
-    /// Bytes that an upstream without ranges has sent again after a break. The download does not stall while they arrive.
+    /// Bytes that were received a second time, because the upstream ignored the `Range` header of a resumed request.
+    /// They count as progress when a stall is detected.
     repeated: AtomicU64,
-    /// Whether the upstream is up and takes its time to begin the blob. The download does not stall meanwhile either.
+    /// Set while the upstream is reachable but is still preparing the blob and sends no bytes. The download does not
+    /// count as stalled during that time.
     pub(super) is_being_prepared: AtomicBool,
-    /// Bytes that clients have requested from the upstream beside the download.
+    /// Bytes of ranges that were fetched directly from the upstream, because this download had not reached them yet.
     passed_through: AtomicU64,
-    /// Further readers. Access to a running download requires the same proof as access to stored bytes.
+    /// Other repositories that may read this download. A repository is added only after its upstream has confirmed that
+    /// the repository contains the blob.
     readers: Mutex<AdmittedReaders>,
 }
 
@@ -128,13 +129,12 @@ impl Download {
         Self {
             requesters: Requesters::new(target.requester.clone()),
             source: target.source(),
-            requested_at: Instant::now(),
             target,
             generation,
             priority,
             spool: Arc::new(spool),
             progress: watch::Sender::new(progress),
-            can_be_followed: watch::Sender::new(None),
+            followable: watch::Sender::new(Followable::Undecided),
             storage_result: watch::Sender::new(StorageResult::Undecided),
             began: AtomicU64::new(u64::MAX),
             replaces: Mutex::new(replaces),
@@ -182,9 +182,11 @@ impl Download {
         }
     }
 
-    /// Notes that bytes come from another region's bucket, which this content access permits.
+    /// Notes that the blob is copied from another region's bucket. `access` is the metadata record that lets the
+    /// repository use the blob.
     pub(super) fn copies_under(&self, access: ContentAccess) {
-        // A later copy of the same download is permitted by the same access.
+        // `set` fails if the download has opened a copy before. The error is ignored, because `access` is the same both
+        // times.
         let _ = self.copied.set(access);
     }
 
@@ -192,72 +194,69 @@ impl Download {
         self.copied.get()
     }
 
-    /// The missing or damaged object that this download replaces.
+    /// Identifies the stored copy of the blob that this download replaces, if that copy is missing or damaged.
     pub(super) fn replaces(&self) -> Option<FencingToken> {
         *self.replaces.lock()
     }
 
-    /// Notes that a stored object cannot be read. Returns the object that was noted before.
+    /// Notes that the stored copy `object` of the blob cannot be read, so that this download replaces it. Returns the
+    /// previous value.
     pub(super) fn set_replaces(&self, object: FencingToken) -> Option<FencingToken> {
         self.replaces.lock().replace(object)
     }
 
-    /// Notes that this gateway, or the one that it follows, asks the upstream at `revision`.
+    /// Notes that the upstream is asked for the blob while the metadata is at `revision`. The earliest revision is
+    /// kept.
     pub(super) fn began_at(&self, revision: Revision) {
         self.began.fetch_min(revision.0, Ordering::Relaxed);
     }
 
-    /// The earliest revision at which the upstream was asked.
+    /// The revision of the metadata when the upstream was first asked for the blob. `None` if it has not been asked
+    /// yet.
     pub(super) fn began(&self) -> Option<Revision> {
         let began = self.began.load(Ordering::Relaxed);
         (began != u64::MAX).then_some(Revision(began))
     }
 
-    /// Sets whether other gateways can follow this download. `None` while this gateway asks for the lease.
-    pub(super) fn set_can_be_followed(&self, can_be_followed: Option<bool>) {
-        self.can_be_followed.send_replace(can_be_followed);
+    pub(super) fn set_followable(&self, followable: Followable) {
+        self.followable.send_replace(followable);
     }
 
-    /// Waits until it is decided whether other gateways can follow this download.
+    /// Returns whether other gateways can read the blob from this download. Waits until that is decided.
     pub(super) async fn decided_to_be_followed(&self) -> bool {
-        match self.can_be_followed.subscribe().wait_for(Option::is_some).await {
-            Ok(can_be_followed) => *can_be_followed == Some(true),
-            Err(_) => false,
-        }
+        let mut followable = self.followable.subscribe();
+        followable.wait_for(|now| *now != Followable::Undecided).await.is_ok_and(|now| *now == Followable::Yes)
     }
 
-    /// Registers another gateway as a follower.
+    /// Registers another gateway as a reader of this download, until the returned guard is dropped.
     pub(super) fn follow(self: &Arc<Self>) -> FollowerGuard {
         self.followers.send_modify(|followers| *followers += 1);
         FollowerGuard(Arc::clone(self))
     }
 
-    /// The readers that are neither an upload nor another gateway.
-    pub(super) fn clients(&self) -> usize {
-        self.spool.readers_without_uploads().saturating_sub(*self.followers.borrow())
-    }
-
-    /// Whether a client or another gateway reads the download, or a warm-up waits until it is stored.
+    /// Whether the download is still needed: a client or another gateway reads it, or a task waits for the blob to be
+    /// stored.
     pub(super) fn is_awaited(&self) -> bool {
         self.spool.is_read() || self.storage_result.receiver_count() > 0
     }
 
-    /// Waits until another gateway follows.
+    /// Waits until at least one other gateway reads this download.
     pub(super) async fn followed(&self) {
         drop(self.followers.subscribe().wait_for(|followers| *followers > 0).await);
     }
 
-    /// The bytes that were received, sent to followers, and received again.
+    /// Three byte counts: received, sent on to other gateways, and received a second time after the download was
+    /// resumed.
     pub(super) fn transferred(&self) -> (u64, u64, u64) {
         (self.progress.borrow().received, self.relayed.load(Ordering::Relaxed), self.repeated.load(Ordering::Relaxed))
     }
 
-    /// Counts bytes that are requested beside the download. Returns their sum.
+    /// Counts the bytes of a range that is fetched directly from the upstream. Returns the total for this download.
     pub(super) fn add_passed_through(&self, bytes: u64) -> u64 {
         self.passed_through.fetch_add(bytes, Ordering::Relaxed) + bytes
     }
 
-    /// Sets the storage result. Later calls have no effect.
+    /// Sets whether the blob was stored. Only the first call has an effect.
     pub(super) fn set_storage_result(&self, result: StorageResult) {
         self.storage_result.send_if_modified(|current| {
             let is_first = *current == StorageResult::Undecided;
@@ -280,7 +279,8 @@ impl Download {
         drop(self.progress.subscribe().wait_for(|progress| holds(progress.received)).await);
     }
 
-    /// Waits until the blob is stored, and reports the received bytes meanwhile. Returns whether it was stored.
+    /// Waits for the outcome of storing the blob, and returns whether it is stored. Meanwhile, calls `received` with
+    /// the number of bytes downloaded so far.
     pub(super) async fn until_stored(&self, received: impl Fn(u64)) -> bool {
         let report = self.until_received(|bytes| {
             received(bytes);
@@ -299,13 +299,14 @@ impl Download {
         self.target.is_of(upstream, repository) || self.readers.lock().contains(upstream, repository)
     }
 
-    /// Lets another repository read the download. Returns whether the bytes are already recorded: then the caller records
-    /// the content access.
+    /// Lets another repository read the download. Returns true if the blob is already recorded in the metadata. The
+    /// caller must then record that this repository may use the blob.
     pub(super) fn admit(&self, reader: AdmittedReader) -> bool {
         self.readers.lock().admit(reader)
     }
 
-    /// Marks the bytes as recorded. Returns the admitted readers, whose content access is still to be recorded.
+    /// Notes that the blob is now recorded in the metadata. Returns the other repositories that read the download. The
+    /// caller must record that each of them may use the blob.
     pub(super) fn mark_recorded(&self) -> Vec<AdmittedReader> {
         self.readers.lock().mark_recorded()
     }
@@ -319,27 +320,27 @@ impl Download {
         });
     }
 
-    pub(super) fn fail(&self, failure: DownloadError) {
-        // The prefetcher logs a failed prefetch.
+    pub(super) fn fail(&self, failure: FetchError) {
+        // A failed prefetch is not logged here, because the prefetcher logs it.
         if !self.priority.is_prefetch() {
             warn!(digest = %self.digest(), upstream = %self.target.view.label, failure = failure.detail(), "a download failed");
         }
         self.enter(DownloadState::Failed(failure));
     }
 
-    /// Fails a download whose task ended without a result. A final state stays.
+    /// Fails a download whose task ended without a result. A download that already has a result keeps it.
     pub(super) fn abandon(&self) {
         self.set_storage_result(StorageResult::NotStored);
-        // Releases the gateways that wait for the decision.
-        self.can_be_followed.send_if_modified(|can_be_followed| {
-            let is_undecided = can_be_followed.is_none();
-            can_be_followed.get_or_insert(false);
-            is_undecided
+        // Wakes the requests of other gateways that are still waiting to learn whether they can read this download.
+        self.followable.send_modify(|followable| {
+            if *followable == Followable::Undecided {
+                *followable = Followable::No;
+            }
         });
         self.progress.send_if_modified(|progress| {
             let is_running = matches!(progress.state, DownloadState::Pending | DownloadState::Receiving { .. });
             if is_running {
-                progress.state = DownloadState::Failed(DownloadError::Abandoned);
+                progress.state = DownloadState::Failed(FetchError::Abandoned);
             }
             is_running
         });
@@ -351,18 +352,18 @@ impl Download {
         let answered = progress.wait_for(|progress| !matches!(progress.state, DownloadState::Pending)).await;
         match answered {
             Ok(progress) => progress.state.clone(),
-            Err(_) => DownloadState::Failed(DownloadError::Abandoned),
+            Err(_) => DownloadState::Failed(FetchError::Abandoned),
         }
     }
 
-    /// Streams the bytes of `range` as they arrive, at most to the end of the blob. A client that reads several ranges
-    /// shares one spool reader between them.
+    /// Streams the bytes of `range` as they arrive, at most to the end of the blob. `reader` may be shared, so that a
+    /// client can use one reader for several ranges.
     pub(super) fn stream(
         &self,
         reader: impl Borrow<SpoolReader> + Send + Sync + 'static,
         range: Range<u64>,
         limit: ReadLimit,
-    ) -> BoxStream<'static, Result<Bytes, DownloadError>> {
+    ) -> BoxStream<'static, Result<Bytes, FetchError>> {
         let progress = self.progress.subscribe();
         reader.borrow().skip_to(range.start);
         futures::stream::try_unfold((reader, progress, range), move |(reader, mut progress, range)| async move {
@@ -371,7 +372,8 @@ impl Download {
                     return Ok(None);
                 }
                 let current = progress.borrow_and_update().clone();
-                // Storage must not see the end of a body before the digest is verified.
+                // The stream ends only after the digest is verified, so that an upload to the object store never
+                // completes with wrong bytes.
                 let may_end = matches!(current.state, DownloadState::Verified { .. });
                 let end = match limit {
                     ReadLimit::Received => current.received,
@@ -381,7 +383,7 @@ impl Download {
                 };
                 if range.start < end {
                     let read = reader.borrow().read(range.start, end.min(range.end));
-                    let bytes = read.await.map_err(DownloadError::Spool)?;
+                    let bytes = read.await.map_err(FetchError::Spool)?;
                     let rest = range.start + bytes.len() as u64..range.end;
                     return Ok(Some((bytes, (reader, progress, rest))));
                 }
@@ -389,16 +391,17 @@ impl Download {
                     _ if may_end => return Ok(None),
                     DownloadState::Failed(failure) => return Err(failure),
                     DownloadState::NotHere(_) | DownloadState::AlreadyStored(_) => {
-                        return Err(DownloadError::Abandoned);
+                        return Err(FetchError::Abandoned);
                     }
-                    _ => progress.changed().await.map_err(|_| DownloadError::Abandoned)?,
+                    _ => progress.changed().await.map_err(|_| FetchError::Abandoned)?,
                 }
             }
         })
         .boxed()
     }
 
-    /// Announces to readers that `received` bytes of `size` are in the spool.
+    /// Tells the readers of the download that its first `received` bytes are buffered. `size` is the size of the whole
+    /// blob.
     fn publish(&self, received: u64, size: Option<u64>) {
         let released = readable_unverified(received, size);
         self.progress.send_modify(|progress| {
@@ -407,7 +410,7 @@ impl Download {
         });
     }
 
-    /// Whether the download has ended without bytes, because the blob is stored.
+    /// Whether the download turned out to be unnecessary, because the blob was already stored.
     pub(super) fn is_already_stored(&self) -> bool {
         matches!(self.progress.borrow().state, DownloadState::AlreadyStored(_))
     }
@@ -419,24 +422,29 @@ impl Download {
 
     /// Whether the upstream has refused the blob.
     pub(super) fn is_refused(&self) -> bool {
-        matches!(&self.progress.borrow().state, DownloadState::Failed(error) if error.is_refusal())
+        matches!(&self.progress.borrow().state, DownloadState::Failed(error) if error.denial().is_some())
     }
 
-    /// What was wrong, if the upstream has sent other bytes than those of the digest, to this gateway or to the one that it followed.
+    /// Describes the mismatch if the download failed because the upstream sent bytes that do not match the digest. This
+    /// includes bytes that another gateway has relayed.
     pub(super) fn damage(&self) -> Option<String> {
         match &self.progress.borrow().state {
             _ if self.copied().is_some() => None,
-            DownloadState::Failed(DownloadError::Corrupt(mismatch)) => Some(mismatch.to_string()),
-            DownloadState::Failed(DownloadError::Upstream { fault: UpstreamFault::Damaged(cause), .. }) => {
+            DownloadState::Failed(FetchError::Corrupt(mismatch)) => Some(mismatch.to_string()),
+            DownloadState::Failed(FetchError::Upstream { fault: UpstreamFault::Damaged(cause), .. }) => {
                 Some(cause.clone())
             }
             _ => None,
         }
     }
 
-    /// The label of its failure, if it has failed.
+    /// The metric label of the download's failure, if it has failed.
     pub(super) fn failure(&self) -> Option<&'static str> {
-        if let DownloadState::Failed(error) = &self.progress.borrow().state { Some(error.reason()) } else { None }
+        if let DownloadState::Failed(error) = &self.progress.borrow().state {
+            Some(error.download_outcome())
+        } else {
+            None
+        }
     }
 
     /// Size of the whole blob, if known.

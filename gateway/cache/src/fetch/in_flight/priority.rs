@@ -3,8 +3,8 @@
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Whether a download runs for a client or as a prefetch. A prefetch becomes a client download as soon as a client requests the
-/// blob.
+/// Whether a download runs for a client or as a prefetch. A prefetch becomes a client download as soon as a client
+/// requests the blob.
 #[derive(Debug, Default)]
 pub(crate) struct DownloadPriority {
     /// For a prefetch: the size stated by the manifest.
@@ -13,7 +13,7 @@ pub(crate) struct DownloadPriority {
     is_requested: watch::Sender<bool>,
     /// Cancelled when the task of the download has ended.
     ended: CancellationToken,
-    /// Ends that task.
+    /// Cancel this token to abort the download.
     pub(crate) abandoned: CancellationToken,
 }
 
@@ -22,7 +22,7 @@ impl DownloadPriority {
         Self { is_requested: watch::Sender::new(true), ..Self::default() }
     }
 
-    /// `size` is the size stated by the manifest.
+    /// The priority of a prefetch. `size` is the size of the blob according to the manifest.
     pub(crate) fn prefetch(size: u64) -> Self {
         Self { prefetch: Some(size), ..Self::default() }
     }
@@ -37,8 +37,8 @@ impl DownloadPriority {
         !*self.is_requested.borrow()
     }
 
-    /// The size that the body must have until a client requests it. A manifest with a wrong size thus cannot cause a
-    /// larger download.
+    /// The size that the body of a prefetch must have; `None` once a client has requested the blob. So a manifest that
+    /// understates a size cannot cause a larger download.
     pub(crate) fn required_size(&self) -> Option<u64> {
         self.prefetch.filter(|_| self.is_prefetch())
     }
@@ -48,7 +48,7 @@ impl DownloadPriority {
         self.is_requested.send_if_modified(|is_requested| !std::mem::replace(is_requested, true));
     }
 
-    /// Marks the download as ended. Storing and recording have ended too.
+    /// Notes that the download's task has ended, including its work of storing the blob and writing the metadata.
     pub(crate) fn end(&self) {
         self.ended.cancel();
     }

@@ -4,15 +4,16 @@ use roadstead_proto::cache::entry::BlobLocation;
 use roadstead_storage::part_sizes::{BUCKET_PART_BYTES, part_at};
 use roadstead_upstream::error::UpstreamMiss;
 
-use super::error::DownloadError;
+use crate::fetch::error::FetchError;
 use crate::fetch::hold_back_last_bytes::HELD_BACK_BYTES;
 use crate::metadata_cache::AccessibleContent;
 
 #[derive(Debug, Clone)]
 pub(crate) enum DownloadState {
-    /// No answer yet: the download is acquiring a lease or asking the upstream.
+    /// The upstream has not answered yet, or this gateway is still acquiring the cluster-wide lease to download the
+    /// blob.
     Pending,
-    /// Nothing to download: the blob is stored and content access is recorded.
+    /// Nothing to download: the blob is already stored, and the metadata says that the repository may use it.
     AlreadyStored(Box<AccessibleContent>),
     NotHere(UpstreamMiss),
     /// Bytes are arriving.
@@ -24,34 +25,45 @@ pub(crate) enum DownloadState {
     Verified {
         size: u64,
     },
-    Failed(DownloadError),
+    Failed(FetchError),
 }
 
-/// Whether the bytes were stored.
+/// Whether a downloaded blob was written to the object store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StorageResult {
     Undecided,
-    /// Stored, and recorded or queued to be recorded.
+    /// The blob is in the object store. Its location is written to the metadata, or is queued to be written.
     Stored(BlobLocation),
     NotStored,
+}
+
+/// Whether other gateways can read the blob from this gateway while it is being downloaded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Followable {
+    /// Not known yet: this gateway is still asking for the cluster-wide lease to download the blob.
+    Undecided,
+    Yes,
+    No,
 }
 
 /// How far a reader may read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReadLimit {
-    /// Up to the released bytes: for clients. Holds the size that the client was promised, if any.
+    /// For clients: all received bytes except the last ones, which are withheld until the digest is verified. The value
+    /// is the blob size that was announced to the client, if any.
     Released(Option<u64>),
     /// All received bytes: for other gateways.
     Received,
-    /// Whole parts as they are complete: for storage, which commits only after verification. An upload keeps memory for each part,
-    /// and must not keep it while the upstream is slow. Holds the size that the upload was given.
+    /// For the upload to the store: only complete parts of the multipart upload. An upload allocates memory for each
+    /// part that it begins, and must not hold that memory while the upstream is slow. The value is the blob size that
+    /// was announced to the upload.
     Parts(Option<u64>),
 }
 
 #[derive(Debug, Clone)]
 pub(super) struct DownloadProgress {
     pub(super) state: DownloadState,
-    /// Bytes in the spool.
+    /// Number of bytes of the blob that have arrived so far.
     pub(super) received: u64,
     /// Bytes that clients may read.
     pub(super) released: u64,
@@ -69,7 +81,9 @@ impl DownloadState {
 }
 
 impl DownloadProgress {
-    /// How much of a body can be uploaded before its end. A part is sent only when another byte has arrived.
+    /// How many of the received bytes a multipart upload may read while the download is still running: all complete
+    /// parts, plus one byte. The upload needs that extra byte, because it sends a part only after it has seen the start
+    /// of the next one.
     pub(super) fn whole_parts(&self, size: Option<u64>) -> u64 {
         match part_at(BUCKET_PART_BYTES, size, self.received.saturating_sub(1)).start {
             0 => 0,
@@ -77,13 +91,14 @@ impl DownloadProgress {
         }
     }
 
-    /// Bytes that may be released to a client that was promised a size (by a manifest, if the upstream states none).
-    /// Fails if the body has another size. The end is released only when the size is known.
-    pub(super) fn released_under(&self, promised: Option<u64>) -> Result<u64, DownloadError> {
+    /// How many bytes a client may read, given the blob size that was announced to it (`promised`, which may come from
+    /// a manifest). Fails if the blob turns out to have another size. The last bytes are withheld until the real size
+    /// is known.
+    pub(super) fn released_under(&self, promised: Option<u64>) -> Result<u64, FetchError> {
         let Some(before) = promised else { return Ok(self.released) };
         match self.state {
             DownloadState::Receiving { size: Some(now) } | DownloadState::Verified { size: now } if now != before => {
-                Err(DownloadError::SizeChanged { before, now })
+                Err(FetchError::SizeChanged { before, now })
             }
             DownloadState::Receiving { size: None } => Ok(self.released.min(before.saturating_sub(HELD_BACK_BYTES))),
             _ => Ok(self.released),
@@ -106,7 +121,6 @@ mod tests {
             size: 7,
             media_type: MediaType::octet_stream(),
             kind: ContentKind::Blob,
-            sha1: None,
             created_at: Timestamp(0),
             create_revision: Revision::default(),
             upstream_epoch: Epoch::default(),

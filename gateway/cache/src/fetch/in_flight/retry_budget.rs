@@ -4,29 +4,31 @@ use std::time::Duration;
 
 use roadstead_base::config::Timeouts;
 
-/// Maximum number of attempts left to resume a body. Each attempt starts where the last one ended.
+/// Maximum number of attempts that a download can have in reserve for resuming a broken transfer.
 const RESUMES_MAX: u32 = 10;
-/// Received bytes that earn one attempt back. A blob of 2 GB may break off 500 times, while a connection that drops
-/// after every few KiB is given up.
+/// A download earns one more attempt to resume each time it receives this many bytes. So a blob of 2 GB may break off
+/// 500 times, while a download whose connection drops after every few KiB is given up.
 const RESUME_EARNED_BY: u64 = 4 * 1024 * 1024;
 /// Maximum `Retry-After` that is respected in the middle of a body: clients give up on a stalled body after 30 s or
 /// more.
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(15);
+const MID_BODY_WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// The number of attempts left. Each resumption costs one, and received bytes earn them back. A large blob over a bad
-/// connection may take hundreds. An upstream that sends nothing gets [`RESUMES_MAX`].
+/// Counts the attempts that are left to resume a broken download. Each attempt costs one, and received bytes earn new
+/// ones. So a large blob over a bad connection may get hundreds, while an upstream that sends nothing gets
+/// [`RESUMES_MAX`].
 #[derive(Debug)]
 pub(crate) struct RetryBudget {
-    /// The first pause and the longest one.
+    /// The initial and the maximum pause between attempts to resume the download.
     pauses: (Duration, Duration),
     left: u32,
-    /// Number of bytes for which attempts were already earned.
+    /// The number of received bytes for which further attempts were already granted.
     earned_to: u64,
     /// Consecutive attempts without progress.
     without_progress: u32,
     /// Number of bytes received at the last attempt.
     last: u64,
-    /// The upstream ignores ranges: each attempt restarts the download, and none is earned back.
+    /// Set if the upstream ignores ranges. Each attempt then restarts the download, and received bytes grant no further
+    /// attempts.
     restarts: bool,
 }
 
@@ -41,8 +43,8 @@ impl RetryBudget {
         self.restarts = true;
     }
 
-    /// Spends an attempt after `taken` received bytes. Returns the pause before it, which grows with each attempt
-    /// without progress. `None` if no attempt is left.
+    /// Uses up one attempt to resume a download that has received `taken` bytes. Returns how long to wait before the
+    /// attempt, or `None` if no attempt is left. The wait grows with each attempt that makes no progress.
     pub(crate) fn spend(&mut self, taken: u64, retry_after: Option<Duration>) -> Option<Duration> {
         if !self.restarts {
             let earned = taken.saturating_sub(self.earned_to) / RESUME_EARNED_BY;
@@ -55,8 +57,8 @@ impl RetryBudget {
         self.last = taken;
         let (first, longest) = self.pauses;
         let pause = first.saturating_mul(1 << self.without_progress.min(16)).min(longest);
-        // Readers are waiting and give up at some point, so a longer `Retry-After` is cut short.
-        Some(pause.max(retry_after.unwrap_or_default().min(RETRY_AFTER_MAX)))
+        // The upstream's `Retry-After` is capped, because clients are waiting for the body and would time out.
+        Some(pause.max(retry_after.unwrap_or_default().min(MID_BODY_WAIT_MAX)))
     }
 }
 
@@ -103,6 +105,6 @@ mod tests {
     fn retry_after_is_respected_up_to_a_limit() {
         let mut budget = RetryBudget::new(&Timeouts::default());
         assert_eq!(budget.spend(0, Some(Duration::from_secs(2))), Some(Duration::from_secs(2)));
-        assert_eq!(budget.spend(0, Some(Duration::from_secs(3600))), Some(RETRY_AFTER_MAX));
+        assert_eq!(budget.spend(0, Some(Duration::from_secs(3600))), Some(MID_BODY_WAIT_MAX));
     }
 }

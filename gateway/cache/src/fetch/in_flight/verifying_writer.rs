@@ -1,4 +1,4 @@
-//! Writes the pieces of a body to the spool as they arrive, and checks its digest.
+//! Writes the pieces of a blob to the download's buffer (the *spool*) as they arrive, and checks the digest.
 //!
 //! Readers get each piece at once. Hashing and writing run one batch behind,
 //! off the async threads, while the next batch arrives.
@@ -8,10 +8,11 @@
 //!     └─────► batch ──► one job at a time: hash, and write what does not fit in memory
 //! ```
 //!
-//! Serving readers has priority. If the store takes no more bytes, the spool continues in an unnamed file. If that
-//! fails too, nothing is kept and the download runs at the pace of its readers.
+//! Serving readers has priority over storing. If the store accepts no more bytes, the spool continues in an unnamed
+//! temporary file. If that fails too, nothing is kept and the download runs at the pace of its readers.
 //!
-//! A writer outlives the source of its bytes: after a hand-over, the next source continues at [`VerifyingWriter::received_bytes`].
+//! A writer outlives the source of its bytes: when another gateway or the upstream takes over, it continues at
+//! [`VerifyingWriter::received_bytes`].
 //!
 //! ```text
 //! let mut writer = VerifyingWriter::new(&download, disk, standstill);
@@ -40,28 +41,28 @@ use tokio::task::JoinHandle;
 use tracing::warn;
 
 use super::Download;
-use super::error::DownloadError;
+use crate::fetch::error::FetchError;
 use crate::fetch::spool::file::{SpoolFile, UnnamedFile};
 use crate::fetch::spool::{Spool, SpoolError, failed};
 
 static REFUSED: LogLimit = LogLimit::new();
 static NO_ROOM: LogLimit = LogLimit::new();
 
-/// Bytes per batch. Large enough that submitting it to another thread costs little compared to hashing, small enough that two batches use
-/// little memory.
+/// Bytes per batch. Large enough that submitting it to another thread costs little compared to hashing, small enough
+/// that two batches use little memory.
 const BATCH_BYTES: usize = 512 * 1024;
-/// Bytes per batch when the common memory of the spools is used up. A last batch of at most this size is hashed inline,
-/// because submitting it would cost as much.
+/// Bytes per hashing batch when the memory that all downloads share is used up. A final batch of at most this size is
+/// hashed inline, because handing it to another thread would cost as much as hashing it.
 const SMALL_BATCH_BYTES: usize = 64 * 1024;
-/// Bytes after which readers are notified while more bytes are available without waiting.
+/// While bytes keep arriving without a pause, the readers of a download are woken after every this many bytes.
 const PUBLISH_BYTES: u64 = 256 * 1024;
 
 /// A complete body that matches its digest.
 pub(crate) struct VerifiedContent {
     pub(crate) size: u64,
-    /// The store's temporary file, if it holds the whole body.
+    /// A temporary file in the store's directory that holds the whole blob and can become the stored object.
     pub(crate) temp_file: Option<TempFile>,
-    /// Whether the spool still has the body from the first byte on.
+    /// Whether the download's buffer still holds the blob from its first byte on.
     pub(crate) is_whole: bool,
 }
 
@@ -71,27 +72,30 @@ enum SpoolTarget {
     Unnamed(Option<Arc<UnnamedFile>>),
     /// The store's temporary file.
     Store(Box<TempFile>),
-    /// No file can be written.
+    /// The bytes are not written to disk, because every available file has failed.
     Nowhere,
 }
 
-/// The state that one job passes on to the next.
+/// The state needed to hash a blob and write it to disk. It is moved into the blocking task that processes a batch of
+/// bytes, and returned when that task ends.
 struct HashWorker {
     verifier: Verifier,
     target: SpoolTarget,
     /// Number of bytes in files.
     written: u64,
-    /// The tags of these bytes, if there is a disk tier.
+    /// Checksums of the blocks written so far, which the local disk cache needs to keep the file. `None` without a disk
+    /// cache.
     tags: Option<BlockTags>,
     disk: Option<Arc<DiskTier>>,
 }
 
-/// The received part of a blob. It stays when the rest comes from another gateway or the upstream.
+/// Hashes and buffers the bytes of a blob as they arrive. It is kept when the source of the bytes changes between the
+/// upstream and another gateway.
 pub(crate) struct VerifyingWriter<'a> {
     download: &'a Download,
-    /// Whether the upstream or another gateway has answered.
+    /// Whether the response that carries the blob has begun, from the upstream or from another gateway.
     is_open: bool,
-    /// The size that the first answer stated.
+    /// The size of the blob according to the first response. A resumed download must state the same size.
     size: Option<u64>,
     received_bytes: u64,
     published: u64,
@@ -101,10 +105,10 @@ pub(crate) struct VerifyingWriter<'a> {
     job: Option<JoinHandle<HashWorker>>,
     has_temp_file: bool,
     verified: Option<VerifiedContent>,
-    /// How long an unbacked spool waits for a stalled reader.
+    /// How long the download waits for a stalled reader if its bytes cannot be written to a file.
     standstill: Duration,
     disk: Option<&'a Arc<DiskTier>>,
-    /// What the disk tier can keep, once the body is verified.
+    /// The verified blob, in a form that can be handed to the local disk cache.
     copy: Option<LocalCopy>,
 }
 
@@ -141,8 +145,8 @@ impl<'a> VerifyingWriter<'a> {
         }
     }
 
-    /// Prepares for a body of `size` bytes, if known. The bytes are written to `temp_file`, which can become the stored object, or
-    /// else to an unnamed file.
+    /// Prepares for a body of `size` bytes, if known. The bytes are written to `temp_file`, which can become the stored
+    /// object, or else to an unnamed file.
     pub(crate) fn open(&mut self, size: Option<u64>, temp_file: Option<TempFile>) {
         self.is_open = true;
         self.size = size;
@@ -156,12 +160,12 @@ impl<'a> VerifyingWriter<'a> {
         self.is_open
     }
 
-    /// Whether the body was meant for the store's temporary file.
+    /// Whether `open` was given a temporary file to write the blob to. Stays true if writing to that file fails later.
     pub(crate) fn has_temp_file(&self) -> bool {
         self.has_temp_file
     }
 
-    /// The size of the body, as first stated.
+    /// The size of the blob according to the first response of the download, if that response stated one.
     pub(crate) fn size(&self) -> Option<u64> {
         self.size
     }
@@ -181,18 +185,19 @@ impl<'a> VerifyingWriter<'a> {
         self.received_bytes
     }
 
-    /// Writes the next bytes. If dropped while waiting, it has written all of them or none. Waits only if hashing and
-    /// writing are two batches behind, or for the readers of an unbacked spool.
-    pub(crate) async fn write(&mut self, piece: Bytes) -> Result<(), DownloadError> {
+    /// Appends `piece` to the blob. Cancel safe: either all of `piece` is written or none of it. Waits if hashing is
+    /// two batches behind. If no file can be written, it also waits for the slowest reader.
+    pub(crate) async fn write(&mut self, piece: Bytes) -> Result<(), FetchError> {
         if self.download.spool().is_unbacked() {
-            // Also if nothing is new: an upload may wait for a whole part, which the spool can no longer hold.
+            // No file can be written, so only the latest bytes stay in memory. Readers are woken even without new
+            // bytes: the upload to the store may be waiting for a complete multipart part, which no longer fits.
             self.published = self.received_bytes;
             self.download.publish(self.received_bytes, self.size);
             if self.download.priority().is_prefetch() {
-                // A prefetch has no reader, and its bytes would not be kept.
-                return Err(DownloadError::Spool(SpoolError::Unread));
+                // A prefetch has no reader, so it is useless to continue when its bytes cannot be written to a file.
+                return Err(FetchError::Spool(SpoolError::Unread));
             }
-            self.download.spool().room(self.standstill).await.map_err(DownloadError::Spool)?;
+            self.download.spool().room(self.standstill).await.map_err(FetchError::Spool)?;
         }
         self.received_bytes += piece.len() as u64;
         self.batch_bytes += piece.len();
@@ -217,7 +222,7 @@ impl<'a> VerifyingWriter<'a> {
     }
 
     /// Hashes the remaining bytes and verifies the digest.
-    pub(crate) async fn finish(&mut self) -> Result<(), DownloadError> {
+    pub(crate) async fn finish(&mut self) -> Result<(), FetchError> {
         self.publish();
         if self.batch_bytes > SMALL_BATCH_BYTES || self.download.spool().unwritten().is_some() {
             self.submit_batch().await?;
@@ -225,7 +230,7 @@ impl<'a> VerifyingWriter<'a> {
         let mut worker = self.ready().await?;
         worker.hash(&self.batch);
         let HashWorker { verifier, target, written, tags, .. } = worker;
-        verifier.finish().map_err(DownloadError::Corrupt)?;
+        verifier.finish().map_err(FetchError::Corrupt)?;
         self.copy = tags.and_then(|tags| match &target {
             SpoolTarget::Unnamed(Some(unnamed)) if written == self.received_bytes => {
                 Some(LocalCopy::File(Arc::clone(&unnamed.file), tags))
@@ -233,7 +238,7 @@ impl<'a> VerifyingWriter<'a> {
             _ => self.download.spool().in_memory().map(LocalCopy::Memory),
         });
         let temp_file = match target {
-            // A body that fits in memory is not in the file.
+            // A body that fitted in memory was never written to the temporary file, so the file's length is checked.
             SpoolTarget::Store(temp_file) if temp_file.len() == self.received_bytes && self.received_bytes > 0 => {
                 Some(*temp_file)
             }
@@ -247,7 +252,8 @@ impl<'a> VerifyingWriter<'a> {
         Ok(())
     }
 
-    /// Passes the body to the disk tier, if it was verified and has become a stored object.
+    /// Hands the blob to the local disk cache. Does nothing unless the blob was verified and written to the object
+    /// store.
     pub(crate) fn keep_on_disk(self) {
         let (Some(disk), Some(copy), Some(object)) = (self.disk, self.copy, self.download.spool().kept_object()) else {
             return;
@@ -261,7 +267,7 @@ impl<'a> VerifyingWriter<'a> {
         }
     }
 
-    async fn submit_batch(&mut self) -> Result<(), DownloadError> {
+    async fn submit_batch(&mut self) -> Result<(), FetchError> {
         let mut worker = self.ready().await?;
         self.batch_bytes = 0;
         let batch = std::mem::take(&mut self.batch);
@@ -278,30 +284,35 @@ impl<'a> VerifyingWriter<'a> {
         Ok(())
     }
 
-    /// Waits for the running job and returns the worker.
-    async fn ready(&mut self) -> Result<HashWorker, DownloadError> {
+    /// Waits until the previous batch is hashed and written, and returns the worker for the next batch.
+    async fn ready(&mut self) -> Result<HashWorker, FetchError> {
         if let Some(job) = &mut self.job {
             // The job stays in `self` until it is done, because this future may be dropped while it waits.
             let done = job.await.map_err(|error| failed("writing the download's file")(error.into()));
             self.job = None;
-            self.worker = Some(done.map_err(DownloadError::Spool)?);
+            self.worker = Some(done.map_err(FetchError::Spool)?);
         }
-        self.worker.take().ok_or(DownloadError::Abandoned)
+        self.worker.take().ok_or(FetchError::Abandoned)
     }
 }
 
 impl HashWorker {
     fn hash(&mut self, pieces: &[Bytes]) {
-        pieces.iter().for_each(|piece| self.verifier.update(piece));
+        for piece in pieces {
+            self.verifier.update(piece);
+        }
     }
 
-    /// Writes what does not fit in memory, to the first target that accepts it. `size` is that of the blob, as far as it is known.
+    /// Writes `pieces` of the blob to disk. If a file fails, falls back from the store's temporary file to an unnamed
+    /// file, and then to no file at all. `size` is the size of the blob, as far as it is known.
     fn write(&mut self, spool: &Spool, pieces: &[Bytes], size: u64) {
         while !matches!(self.target, SpoolTarget::Nowhere) {
             match self.write_here(spool, pieces) {
                 Ok(file) => {
                     if let Some(tags) = &mut self.tags {
-                        pieces.iter().for_each(|piece| tags.update(piece));
+                        for piece in pieces {
+                            tags.update(piece);
+                        }
                     }
                     self.written += pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
                     return spool.written(file, self.written);
@@ -313,7 +324,9 @@ impl HashWorker {
         spool.unback();
     }
 
-    /// Running downloads come before the copies in the disk tier. They need twice their size, see [`UnnamedFile::write`].
+    /// If the disk is full, evicts files from the local disk cache to make room for this download, which has priority.
+    /// Returns whether the write should be retried. A download needs free space of twice its size, see
+    /// [`UnnamedFile::write`].
     fn takes_room_of_disk_tier(&self, error: &SpoolError, size: u64) -> bool {
         let (Some(disk), SpoolTarget::Unnamed(Some(unnamed))) = (&self.disk, &self.target) else { return false };
         matches!(error, SpoolError::File { cause, .. } if cause.kind() == ErrorKind::StorageFull)
@@ -337,7 +350,8 @@ impl HashWorker {
         }
     }
 
-    /// The target to continue with after an error. Earlier bytes stay readable, because the spool keeps their file.
+    /// Chooses where to write the rest of the blob after a write has failed. The bytes written so far stay readable in
+    /// the old file.
     fn next_target(&self, error: &SpoolError) -> SpoolTarget {
         trace::step(|| steps::not_stored(error));
         match &self.target {

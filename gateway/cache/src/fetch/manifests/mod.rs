@@ -16,24 +16,24 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::blob::BlobStore;
-use sha1::Digest as _;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::error::{FetchError, upstream_fault};
 use super::other_regions::Regions;
-use super::record::{RecordTarget, Recorder, UnstoredManifest};
-use crate::cluster::leases::{HeldLease, LeaseResponse, Session};
+use super::record::{RecordTarget, Recorder, Supersedes, UnstoredManifest};
+use crate::cluster::session::{HeldLease, LeaseResponse, Session};
 use crate::metadata_cache::{AccessibleContent, MetadataCache};
 use roadstead_access::authorization::Permit;
 use roadstead_base::headers::content_headers::ContentHeaders;
 use roadstead_base::memory::bounded_cache::Cache;
-use roadstead_base::metadata::configuration_watch::Snapshots;
-use roadstead_base::metadata::snapshot::UpstreamView;
 use roadstead_base::oci::manifest;
+use roadstead_metadata::configuration_watch::Snapshots;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::error::UpstreamAnswer;
 use roadstead_upstream::health::by_source::Circuit;
+use roadstead_upstream::request_kind::Purpose;
 use roadstead_upstream::requests::deadline::Deadline;
 use roadstead_upstream::requests::list_requests;
 use roadstead_upstream::requests::manifest_requests::{self, FetchedManifest, ManifestHead};
@@ -45,18 +45,10 @@ pub struct Manifest {
     pub digest: Digest,
     pub bytes: Bytes,
     pub content_headers: ContentHeaders,
-    /// See `roadstead_base::oci::manifest::is_image`.
+    /// Whether this is the manifest of an image; see `roadstead_base::oci::manifest::is_image`.
     pub is_image: bool,
-    /// When its content access was first recorded.
+    /// When the metadata first recorded that the repository has this manifest.
     pub created_at: Timestamp,
-}
-
-/// A manifest in memory. Holds only what depends on the digest, and nothing that depends on an upstream.
-#[derive(Debug, Clone)]
-struct CachedManifest {
-    bytes: Bytes,
-    content_headers: ContentHeaders,
-    is_image: bool,
 }
 
 /// Fetches, caches and stores the manifests of all registries.
@@ -71,19 +63,21 @@ pub struct Manifests {
     pub clock: Arc<dyn Clock>,
     /// How long a request waits while another gateway asks the upstream for the same manifest.
     pub takeover: Duration,
-    /// Callers check content access before they read it.
+    /// The manifests of all repositories. Before a manifest is read from here, the caller must check that its
+    /// repository has access to the digest.
     pub memory: ManifestMemory,
 }
 
 /// Bytes of memory that a cached manifest uses besides its content.
 const CACHE_OVERHEAD: u32 = 600;
 
-/// The manifests in memory, by digest.
-pub struct ManifestMemory(Cache<Digest, CachedManifest>);
+/// The manifests in memory, by digest. Their media type and `created_at` differ between repositories, and are replaced
+/// when a manifest is read.
+pub struct ManifestMemory(Cache<Digest, Manifest>);
 
 impl ManifestMemory {
     pub fn new(bytes: u64) -> Self {
-        let weigh = |_: &Digest, manifest: &CachedManifest| {
+        let weigh = |_: &Digest, manifest: &Manifest| {
             u32::try_from(manifest.bytes.len()).unwrap_or(u32::MAX).saturating_add(CACHE_OVERHEAD)
         };
         Self(Cache::weighed(bytes, weigh))
@@ -91,8 +85,8 @@ impl ManifestMemory {
 }
 
 impl Manifests {
-    /// A manifest that was cached from an upstream: from memory, the store or another region. `None` if there is none, or it
-    /// cannot be read. The caller then asks the upstream.
+    /// Loads a cached manifest from memory, the object store or another region, without asking the upstream. `None` if
+    /// the manifest is not cached or cannot be read.
     pub async fn cached(&self, permit: &Permit, view: &Arc<UpstreamView>, digest: &Digest) -> Option<Manifest> {
         let metadata = &self.metadata;
         let repository = permit.repository();
@@ -106,8 +100,8 @@ impl Manifests {
         }
     }
 
-    /// Loads a manifest for which content access is recorded: from memory, else from object storage, where its digest
-    /// is verified.
+    /// Loads a manifest from memory, or else from the object store, in which case its digest is verified. `known` is
+    /// the metadata record that lets the repository use the manifest.
     pub async fn load(
         &self,
         view: &UpstreamView,
@@ -126,28 +120,28 @@ impl Manifests {
         Some(self.keep(*digest, &known.access, bytes))
     }
 
-    /// Like [`Manifests::load`], but from memory only.
+    /// A manifest that the repository has access to, if it is in memory. Unlike [`Manifests::load`], this never reads
+    /// the store.
     pub fn in_memory(&self, digest: &Digest, known: &AccessibleContent) -> Option<Manifest> {
         if known.access.kind != ContentKind::Manifest {
             return None;
         }
-        let CachedManifest { bytes, mut content_headers, is_image } = self.memory.0.get(digest)?;
+        let mut manifest = self.memory.0.get(digest)?;
+        manifest.created_at = known.access.created_at;
         let media_type = known.access.media_type.as_str();
         // Another upstream may state another media type for the same bytes.
-        if content_headers.media_type() != media_type {
-            content_headers = ContentHeaders::of(digest, media_type, Some(bytes.len() as u64));
+        if manifest.content_headers.media_type() != media_type {
+            manifest.content_headers = ContentHeaders::of(digest, media_type, Some(manifest.bytes.len() as u64));
         }
-        Some(Manifest { digest: *digest, bytes, content_headers, is_image, created_at: known.access.created_at })
+        Some(manifest)
     }
 
     fn keep(&self, digest: Digest, access: &ContentAccess, bytes: Bytes) -> Manifest {
         let content_headers = ContentHeaders::of(&digest, access.media_type.as_str(), Some(bytes.len() as u64));
-        let is_image = roadstead_base::oci::manifest::is_image(&bytes);
-        self.memory.0.insert(
-            digest,
-            CachedManifest { bytes: bytes.clone(), content_headers: content_headers.clone(), is_image },
-        );
-        Manifest { digest, bytes, content_headers, is_image, created_at: access.created_at }
+        let is_image = manifest::is_image(&bytes);
+        let manifest = Manifest { digest, bytes, content_headers, is_image, created_at: access.created_at };
+        self.memory.0.insert(digest, manifest.clone());
+        manifest
     }
 
     async fn load_stored(&self, digest: &Digest, known: &AccessibleContent) -> Option<Bytes> {
@@ -158,16 +152,13 @@ impl Manifests {
         let began = Instant::now();
         let read = async {
             let whole = self.store.get(&location.key, location.size, 0..location.size).await?;
-            let gather = |mut all: BytesMut, piece: Bytes| async move {
-                all.extend_from_slice(&piece);
-                Ok(all)
-            };
-            whole.try_fold(BytesMut::new(), gather).await
+            whole.try_collect::<BytesMut>().await
         };
         let error = match read.await {
             Ok(bytes) if Digest::of(digest.algorithm(), &bytes) == *digest => return Some(bytes.freeze()),
             Ok(_) => "the digest does not match".to_owned(),
-            // An outage says nothing about the object.
+            // An outage of the store does not mean that the object is missing or damaged, so it is not marked as
+            // unreadable.
             Err(error) if !error.is_miss() => {
                 warn!(object = %location.key, %error, "a recorded manifest cannot be read");
                 self.metadata.failures.read_failed(location.key, began.elapsed());
@@ -180,8 +171,9 @@ impl Manifests {
         None
     }
 
-    /// Copies a manifest from another region, if content access is recorded and the manifest is not stored in this
-    /// region. It is then stored here in the background. `None` if there is no copy, or it does not arrive in time.
+    /// Copies a manifest from another region, if this region does not store it and the metadata says that the
+    /// repository may use it. The copy is stored in this region in the background. `None` if no other region has it, or
+    /// it does not arrive in time.
     pub async fn copy(
         &self,
         group: GroupId,
@@ -210,13 +202,13 @@ impl Manifests {
         let content = AccessibleContent { access: access.clone(), location: None };
         metadata.insert_if_current(generation, view, repository, digest, content);
         let manifest = self.keep(*digest, &access, bytes.clone());
-        // The lease of the copy provides the token and the revision.
+        // `Revision(0)` and `FencingToken(0)` are placeholders. `store_copy` replaces both with values from the lease
+        // that it acquires.
         let entry = entry_of(view, repository, Reference::Digest(*digest));
         let target = RecordTarget { entry, upstream_epoch: view.upstream.epoch, began: Revision(0) };
         let content = FetchedContent {
             media_type: access.media_type,
             kind: access.kind,
-            sha1: access.sha1,
             children,
             copied: true,
             ..self.recorder.fetched(ObjectKey { digest: *digest, token: FencingToken(0) }, access.size, group)
@@ -225,8 +217,9 @@ impl Manifests {
         Some(manifest)
     }
 
-    /// Waits until no other gateway asks an upstream for a reference, but only for a limited time: that gateway may have lost the
-    /// upstream or the store. Fails at once if its circuit breaker is open.
+    /// Prepares a manifest request to an upstream. Acquires the cluster-wide lease for the reference, so that only one
+    /// gateway asks. If another gateway holds the lease, the wait is limited, because that gateway may be unable to
+    /// reach the upstream or the store. Fails at once if the upstream's circuit breaker is open.
     pub async fn request<'a>(
         &'a self,
         permit: &Permit,
@@ -253,7 +246,8 @@ impl Manifests {
                     if !self.metadata.is_unreadable(&object) {
                         stored = self.load(view, &entry.repository, &object.digest, &content).await;
                     }
-                    // If it was not loaded, the next lease is for its replacement.
+                    // If the stored manifest could not be loaded, the loop runs once more and asks for a lease to
+                    // replace it. A second failure ends the loop.
                     if unreadable.replace(object.token).is_some() {
                         break;
                     }
@@ -287,35 +281,41 @@ impl Manifests {
     }
 }
 
-/// The turn of this gateway to ask an upstream for one reference. It ends when the answer is recorded, or when this is dropped.
+/// A request to an upstream for one tag or digest. It normally holds a cluster-wide lease, so that other gateways wait
+/// instead of sending the same request. The lease ends when the upstream's answer is written to the metadata, or when
+/// this value is dropped.
 pub struct ManifestRequest<'a> {
     manifests: &'a Manifests,
     group: GroupId,
     view: &'a Arc<UpstreamView>,
     entry: EntryRef,
     deadline: &'a Deadline,
-    /// `None` if the metadata is unavailable, or the holder takes too long. The answer is then recorded later.
+    /// The cluster-wide lease for this request. `None` if the metadata is unavailable, or if another gateway has held
+    /// the lease for too long. The upstream's answer is then written to the metadata later.
     lease: Option<HeldLease>,
-    /// The manifest of a digest, if another gateway has stored it meanwhile.
+    /// Set if another gateway stored the requested manifest while this one waited. The upstream is then not asked.
     stored: Option<Manifest>,
-    /// No client has asked for the manifest, so a fault does not count against the upstream.
+    /// Set if the gateway fetches the manifest on its own initiative, not for a client. A failure is then not counted
+    /// by the upstream's circuit breaker.
     pub(crate) is_probe: bool,
 }
 
 impl ManifestRequest<'_> {
-    /// Whether other gateways wait for this request, and have recorded the answers to theirs.
+    /// Whether this request holds the cluster-wide lease for its reference. If so, no other gateway is asking the
+    /// upstream under that lease, and the metadata has the results of the previous holders.
     pub(crate) fn is_coordinated(&self) -> bool {
         self.lease.is_some()
     }
 
-    /// Whether the quota of the group allows a new entry.
+    /// Whether the group (tenant) is still below its limit on the number of cache entries.
     pub(crate) fn may_add_entry(&self) -> bool {
         !self.manifests.recorder.is_full_for(self.group)
     }
 
     pub async fn head(&self) -> Result<UpstreamAnswer<ManifestHead>, FetchError> {
         let Self { manifests, view, entry, deadline, .. } = self;
-        // A list has no HEAD. Its digest shows whether the stored copy is still right.
+        // A list of referrers cannot be requested by HEAD. It is fetched, and its digest shows whether the stored copy
+        // is current.
         if entry.reference.tag().is_some_and(Tag::is_referrers) {
             return Ok(self.fetch(true).await?.map(|list| ManifestHead { digest: Some(list.digest), etag: None }));
         }
@@ -331,13 +331,15 @@ impl ManifestRequest<'_> {
                     .await
             }
             None => {
-                manifest_requests::get(&manifests.client, view, repository, reference, self.is_probe, deadline).await
+                let purpose = if self.is_probe { Purpose::Probe } else { Purpose::Pull };
+                manifest_requests::get(&manifests.client, view, repository, reference, purpose, deadline).await
             }
         };
         answer.map_err(|fault| upstream_fault(view, fault))
     }
 
-    /// Records an answer for a tag that came without a new manifest.
+    /// Writes the upstream's answer for a tag to the metadata, if no manifest was downloaded: for example, because the
+    /// tag is unchanged or missing.
     pub fn record(&mut self, verdict: TagVerdict) {
         let target = self.target();
         self.manifests.recorder.confirm_tag(self.lease.take(), target, verdict);
@@ -351,12 +353,12 @@ impl ManifestRequest<'_> {
         RecordTarget { entry: self.entry.clone(), upstream_epoch: self.view.upstream.epoch, began }
     }
 
-    /// Gets the manifest, which is usable at once. It is stored and recorded in the background, with the `verdict` for its tag.
-    /// `supersedes` is set if the tag has moved, so that other gateways serve its previous image until the record is written.
+    /// Downloads the manifest and returns it at once. It is written to the object store and the metadata in the
+    /// background. `verdict` computes what to record for the requested tag.
     pub async fn get(
         &mut self,
         verdict: impl FnOnce(&FetchedManifest) -> Option<TagVerdict>,
-        supersedes: bool,
+        supersedes: Supersedes,
     ) -> Result<UpstreamAnswer<Manifest>, FetchError> {
         if let Some(stored) = self.stored.take() {
             return Ok(UpstreamAnswer::Here(stored));
@@ -368,14 +370,13 @@ impl ManifestRequest<'_> {
             UpstreamAnswer::Here(fetched) => fetched,
             UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
         };
-        // The time of the answer, not of the later recording.
+        // The time of the upstream's answer is noted now, because the tag may be written to the metadata much later.
         let tag = verdict(&fetched).map(|verdict| (verdict, clock.monotonic()));
         let target = self.target();
         let token = self.lease.as_ref().map_or_else(|| manifests.session.provisional_token(), |lease| lease.token);
         let content = FetchedContent {
             media_type: fetched.media_type.clone(),
             kind: ContentKind::Manifest,
-            sha1: Some(sha1::Sha1::digest(&fetched.bytes).into()),
             children: manifest::children(&fetched.bytes),
             unreadable: metadata.recorded_object(view, &entry.repository, &fetched.digest).map(|object| object.token),
             ..recorder.fetched(ObjectKey { digest: fetched.digest, token }, fetched.bytes.len() as u64, group)

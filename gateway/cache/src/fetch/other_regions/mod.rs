@@ -1,4 +1,5 @@
-//! Reads copies from other regions' buckets before any upstream is asked, if content access is recorded.
+//! Reads a blob from another region's bucket before any upstream is asked, if the metadata says that the repository may
+//! use the blob.
 //!
 //! ```text
 //!   lead ──► copies of the digest, by region ──► the first that opens ──► the download, as if the upstream had sent it
@@ -6,12 +7,12 @@
 //!                    └ none, or not in time ─► the upstream ◄────────────────┘ for the rest
 //! ```
 //!
-//! A region that does not answer delays one reader by [`REGION_TIMEOUT`] and is then skipped for [`REGION_AWAY`], so
-//! that each region works without the others. A copy is checked by the other region's checksums while it is read, and
-//! by the digest of the download at the end.
+//! A region that does not answer delays one reader by [`limits::UPSTREAM_STALE_DEADLINE`] and is then skipped for
+//! [`limits::BUCKET_RETRY_PAUSE`], so that each region works without the others. A copy is checked by the other
+//! region's checksums while it is read, and by the digest of the download at the end.
 //!
-//! A copy is treated like the body of an upstream: lease, spool, hash and resumption are the same. Only its location is recorded,
-//! and no content access, because the upstream has not been asked.
+//! A copy is buffered, hashed and resumed like a download from an upstream. Only its new location is written to the
+//! metadata. The record that the repository may use the blob is not updated, because the upstream has not been asked.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -19,53 +20,33 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bytes::{Bytes, BytesMut};
-use futures::StreamExt as _;
+use bytes::Bytes;
 use futures::stream::BoxStream;
+use futures::{StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
 use roadstead_base::memory::bounded_cache::Cache;
-use roadstead_base::metrics::RegionMetrics;
+use roadstead_base::metrics::KeyValue;
 use roadstead_proto::cache::entry::{BlobLocation, ObjectKey};
 use roadstead_proto::configuration::registry::RegionId;
 use roadstead_proto::limits;
 use roadstead_storage::blob::{BlobStore, BlobStream};
 use roadstead_storage::error::StorageError;
-use roadstead_storage::parallel_ranges::{ByteStream, Host, ParallelRanges, RangeSource};
+use roadstead_upstream::parallel_ranges::{ByteStream, Host, ParallelRanges, RangeSource};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-/// How long another region's copy may take to start. As long as a request that holds a stale copy waits for an
-/// upstream, and a fraction of the time that clients wait for headers.
-const REGION_TIMEOUT: Duration = limits::UPSTREAM_STALE_DEADLINE;
-/// Silence in the middle of a copy after which the upstream is asked for the rest.
+use crate::metrics::CacheMetrics;
+
+/// If another region's bucket sends nothing for this long in the middle of a blob, the upstream is asked for the rest.
 const REGION_SILENCE: Duration = Duration::from_secs(10);
-/// How long a region is skipped after it did not answer. One pull in ten seconds tries it again, and the others do not
-/// wait.
-const REGION_AWAY: Duration = Duration::from_secs(10);
 
 /// The blob stores of the other regions.
 pub struct Regions {
     others: BTreeMap<RegionId, Arc<OtherRegion>>,
-    /// Copies found missing or damaged. The gateways of their region replace them under another key.
+    /// Objects in other regions that were found missing or damaged. The gateways of such a region replace them under
+    /// another key.
     unreadable: Cache<ObjectKey, ()>,
-    times: RegionTimeouts,
-    metrics: RegionMetrics,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct RegionTimeouts {
-    /// Until a copy starts.
-    timeout: Duration,
-    /// Between two pieces of a copy.
-    silence: Duration,
-    /// Until a region that did not answer is asked again.
-    away: Duration,
-}
-
-impl Default for RegionTimeouts {
-    fn default() -> Self {
-        Self { timeout: REGION_TIMEOUT, silence: REGION_SILENCE, away: REGION_AWAY }
-    }
+    metrics: CacheMetrics,
 }
 
 #[derive(Debug)]
@@ -84,7 +65,8 @@ pub(super) struct RegionCopy {
 }
 
 impl RegionCopy {
-    /// The bytes from `offset` on, where it was opened, by several connections if that helps.
+    /// The bytes of the copy from `offset` on, which must be the offset at which it was opened. They are read in
+    /// parallel ranges if that is faster.
     pub(super) fn split(self, ranges: Option<&ParallelRanges>, offset: u64) -> ByteStream<CopyError> {
         let Some(ranges) = ranges else { return self.bytes };
         let host = Arc::clone(&self.ranges.other.host);
@@ -103,7 +85,7 @@ impl RangeSource<CopyError> for CopyRanges {
     async fn open(&self, range: Range<u64>) -> Result<ByteStream<CopyError>, CopyError> {
         let Self { regions, other, location } = self;
         let region = other.region.clone();
-        match tokio::time::timeout(regions.times.silence, other.store.get(&location.key, location.size, range)).await {
+        match tokio::time::timeout(REGION_SILENCE, other.store.get(&location.key, location.size, range)).await {
             Ok(Ok(bytes)) => Ok(Arc::clone(regions).watched(Arc::clone(other), *location, bytes)),
             Ok(Err(source)) => Err(CopyError::Store { region, source }),
             Err(_) => Err(CopyError::Silent(region)),
@@ -135,10 +117,19 @@ impl OtherRegion {
     }
 }
 
+fn label(region: &RegionId) -> KeyValue {
+    KeyValue::new("region", region.to_string())
+}
+
 impl Regions {
     /// `stores` holds the blob stores of all regions except this one.
-    pub fn new(stores: HashMap<RegionId, Arc<dyn BlobStore>>, metrics: RegionMetrics) -> Self {
-        stores.keys().for_each(|region| metrics.add_region(region));
+    pub fn new(stores: HashMap<RegionId, Arc<dyn BlobStore>>, metrics: CacheMetrics) -> Self {
+        for region in stores.keys() {
+            metrics.region_bytes.add(region.to_string(), 0);
+            for outcome in ["opened", "lost", "away"] {
+                metrics.region_copies.add_with(label(region), outcome, 0);
+            }
+        }
         let other = |(region, store): (RegionId, _)| {
             (
                 region.clone(),
@@ -146,7 +137,7 @@ impl Regions {
             )
         };
         let unreadable = Cache::new(limits::TOKENS_IN_MEMORY);
-        Self { others: stores.into_iter().map(other).collect(), unreadable, times: RegionTimeouts::default(), metrics }
+        Self { others: stores.into_iter().map(other).collect(), unreadable, metrics }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -168,7 +159,7 @@ impl Regions {
     /// caller then asks the upstream.
     pub(super) async fn open(self: &Arc<Self>, copies: &[(RegionId, BlobLocation)], offset: u64) -> Option<RegionCopy> {
         // One deadline for all copies, because the client is waiting for its headers.
-        let until = Instant::now() + self.times.timeout;
+        let until = Instant::now() + limits::UPSTREAM_STALE_DEADLINE;
         for (region, location) in copies {
             let Some(other) = self.readable(region, location, Instant::now()) else { continue };
             if offset > location.size {
@@ -177,7 +168,7 @@ impl Regions {
             let asked = other.store.get(&location.key, location.size, offset..location.size);
             let why = match tokio::time::timeout_at(until, asked).await {
                 Ok(Ok(bytes)) => {
-                    self.metrics.copied(region, "opened");
+                    self.metrics.region_copies.add_with(label(region), "opened", 1);
                     let bytes = Arc::clone(self).watched(Arc::clone(other), *location, bytes);
                     let ranges =
                         CopyRanges { regions: Arc::clone(self), other: Arc::clone(other), location: *location };
@@ -191,29 +182,26 @@ impl Regions {
         None
     }
 
-    /// Reads a small copy whole, within the time that a copy may take to start.
+    /// Reads a small blob or manifest from another region into memory. `None` if that fails or takes longer than
+    /// `UPSTREAM_STALE_DEADLINE`.
     pub(super) async fn read(self: &Arc<Self>, copies: &[(RegionId, BlobLocation)]) -> Option<Bytes> {
         let read = async {
-            let RegionCopy { location, mut bytes, .. } = self.open(copies, 0).await?;
-            let mut all = BytesMut::with_capacity(usize::try_from(location.size).ok()?);
-            while let Some(piece) = bytes.next().await {
-                all.extend_from_slice(&piece.ok()?);
-            }
-            Some(all.freeze())
+            let pieces: Vec<Bytes> = self.open(copies, 0).await?.bytes.try_collect().await.ok()?;
+            Some(Bytes::from(pieces.concat()))
         };
-        tokio::time::timeout(self.times.timeout, read).await.ok().flatten()
+        tokio::time::timeout(limits::UPSTREAM_STALE_DEADLINE, read).await.ok().flatten()
     }
 
     fn missed(&self, other: &OtherRegion, location: &BlobLocation, why: &CopyError) {
         let is_of_the_object = matches!(why, CopyError::Store { source, .. } if source.is_miss());
         if is_of_the_object {
             info!(object = %location.key, %why, "another region has no copy after all");
-            self.metrics.copied(&other.region, "lost");
+            self.metrics.region_copies.add_with(label(&other.region), "lost", 1);
             self.unreadable.insert(location.key, ());
         } else {
-            warn!(region = %other.region, %why, pause = ?self.times.away, "another region is away");
-            self.metrics.copied(&other.region, "away");
-            other.leave_alone(Instant::now() + self.times.away);
+            warn!(region = %other.region, %why, pause = ?limits::BUCKET_RETRY_PAUSE, "another region is away");
+            self.metrics.region_copies.add_with(label(&other.region), "away", 1);
+            other.leave_alone(Instant::now() + limits::BUCKET_RETRY_PAUSE);
         }
     }
 
@@ -227,13 +215,13 @@ impl Regions {
         let state = Some((self, other, bytes));
         futures::stream::unfold(state, move |state| async move {
             let (regions, other, mut bytes) = state?;
-            let why = match tokio::time::timeout(regions.times.silence, bytes.next()).await {
+            let why = match tokio::time::timeout(REGION_SILENCE, bytes.next()).await {
                 Ok(None) => {
                     debug!(object = %location.key, region = %other.region, "copied from another region");
                     return None;
                 }
                 Ok(Some(Ok(piece))) => {
-                    regions.metrics.copied_bytes(&other.region, piece.len() as u64);
+                    regions.metrics.region_bytes.add(other.region.to_string(), piece.len() as u64);
                     return Some((Ok(piece), Some((regions, other, bytes))));
                 }
                 Ok(Some(Err(source))) => CopyError::Store { region: other.region.clone(), source },

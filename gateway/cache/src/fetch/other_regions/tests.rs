@@ -7,18 +7,13 @@ use async_trait::async_trait;
 use roadstead_base::telemetry::Telemetry;
 use roadstead_proto::epoch::FencingToken;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::limits;
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::blob::{ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
 use roadstead_storage::error::{Operation, Rejection};
 
 use super::*;
 
-const TIMES: RegionTimeouts = RegionTimeouts {
-    timeout: Duration::from_millis(300),
-    silence: Duration::from_millis(50),
-    // Longer than any test.
-    away: Duration::from_secs(3600),
-};
 const BYTES: &[u8] = b"a layer of some length";
 
 /// Behaviour of a region's store.
@@ -97,16 +92,12 @@ fn region(name: &str) -> RegionId {
 
 /// Two regions, east and north, and a copy in each.
 fn two(east: Mood, north: Mood) -> (Arc<Regions>, [Arc<Far>; 2]) {
-    timed(TIMES, east, north)
-}
-
-fn timed(times: RegionTimeouts, east: Mood, north: Mood) -> (Arc<Regions>, [Arc<Far>; 2]) {
     let far = |mood| Arc::new(Far { mood: Mutex::new(mood), asked: AtomicUsize::new(0) });
     let stores = [far(east), far(north)];
     let by_name = ["east", "north"].into_iter().zip(&stores);
     let by_name = by_name.map(|(name, store)| (region(name), Arc::clone(store) as Arc<dyn BlobStore>)).collect();
-    let metrics = RegionMetrics::new(&Telemetry::new().unwrap().meter());
-    (Arc::new(Regions { times, ..Regions::new(by_name, metrics) }), stores)
+    let metrics = CacheMetrics::new(&Telemetry::new().unwrap().meter());
+    (Arc::new(Regions::new(by_name, metrics)), stores)
 }
 
 fn copy(name: &str, token: u64) -> (RegionId, BlobLocation) {
@@ -164,7 +155,7 @@ async fn a_region_that_hangs_costs_one_reader_a_moment_and_the_next_ones_nothing
     let (regions, [east, _]) = two(Mood::Hanging, Mood::Well);
     let began = Instant::now();
     assert!(regions.open(&[copy("east", 1)], 0).await.is_none());
-    assert!(began.elapsed() >= TIMES.timeout);
+    assert!(began.elapsed() >= limits::UPSTREAM_STALE_DEADLINE);
     assert!(!regions.may_have(&[copy("east", 1)]));
     east.becomes(Mood::Well);
     for _ in 0..3 {
@@ -175,9 +166,10 @@ async fn a_region_that_hangs_costs_one_reader_a_moment_and_the_next_ones_nothing
 
 #[tokio::test(start_paused = true)]
 async fn a_region_is_asked_again_after_a_while() {
-    let (regions, [east, _]) = timed(RegionTimeouts { away: Duration::ZERO, ..TIMES }, Mood::Hanging, Mood::Well);
+    let (regions, [east, _]) = two(Mood::Hanging, Mood::Well);
     assert!(regions.open(&[copy("east", 1)], 0).await.is_none());
     east.becomes(Mood::Well);
+    tokio::time::sleep(limits::BUCKET_RETRY_PAUSE).await;
     assert_eq!(regions.open(&copies(), 0).await.unwrap().location, copies()[0].1);
 }
 
@@ -195,7 +187,7 @@ async fn however_many_hang_they_share_one_patience() {
     let (regions, _) = two(Mood::Hanging, Mood::Hanging);
     let began = Instant::now();
     assert!(regions.open(&copies(), 0).await.is_none());
-    assert!(began.elapsed() < TIMES.timeout * 2, "{:?}", began.elapsed());
+    assert!(began.elapsed() < limits::UPSTREAM_STALE_DEADLINE * 2, "{:?}", began.elapsed());
 }
 
 #[tokio::test(start_paused = true)]

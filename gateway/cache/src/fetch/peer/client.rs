@@ -1,4 +1,4 @@
-//! Connects to the gateway that leads a download, and receives its events.
+//! Connects to another gateway that is downloading a blob, and receives the bytes and the outcome of that download.
 
 use std::time::Duration;
 
@@ -14,19 +14,21 @@ use tonic::Streaming;
 use super::wire;
 use crate::fetch::peer::event::FollowEvent;
 
-/// How long another gateway may take to accept a follower. It is nearby, and accepts before its upstream answers.
+/// How long another gateway may take to accept a request to read its download. This can be short: the gateway is
+/// nearby, and accepts without waiting for its upstream.
 const PEER_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The name of the call in traces.
+/// The name, in traces, of the gRPC call by which one gateway reads the download of another.
 pub(crate) const FOLLOW_METHOD: &str = "roadstead.peer.v1.Peer/Follow";
 
-/// Why a download could not be followed to its end. No case says anything about the blob.
+/// Why the download of another gateway could not be read to its end. None of these errors means that the blob is
+/// missing or damaged.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FollowError {
     /// The gateway is down or unreachable.
     #[error("no connection to the gateway at {address}: {reason}")]
     Unreachable {
-        /// As registered by the gateway.
+        /// The peer address that the other gateway has registered.
         address: String,
         reason: String,
     },
@@ -37,7 +39,7 @@ pub(crate) enum FollowError {
         /// The gRPC status message or a decoding error.
         reason: String,
     },
-    /// The gateway does not lead the download, or no longer.
+    /// The other gateway is not, or is no longer, the one that downloads the blob for the cluster.
     #[error("the gateway does not lead the download any more")]
     HandedOver,
 }
@@ -48,25 +50,21 @@ pub(crate) struct PeerFollower {
     address: String,
 }
 
-pub(crate) struct FollowRequest<'a> {
-    pub(crate) address: &'a str,
-    pub(crate) key: &'a LeaseKey,
-    /// Number of bytes already received.
-    pub(crate) offset: u64,
-    pub(crate) gateway: &'a GatewayId,
-}
-
 impl PeerFollower {
-    pub(crate) async fn begin(dialer: &Dialer, ask: FollowRequest<'_>) -> Result<Self, FollowError> {
-        let address = ask.address.to_owned();
+    /// Starts reading the download `key` from the gateway at `address`, from byte `offset` on. `gateway` is the ID of
+    /// this gateway.
+    pub(crate) async fn begin(
+        dialer: &Dialer,
+        address: &str,
+        key: &LeaseKey,
+        offset: u64,
+        gateway: &GatewayId,
+    ) -> Result<Self, FollowError> {
+        let address = address.to_owned();
         let unreachable = |reason: String| FollowError::Unreachable { address: address.clone(), reason };
-        if address.is_empty() {
-            return Err(unreachable("it serves no peers".to_owned()));
-        }
         let channel = dialer.channel(&address, ProcessRole::Gateway).map_err(|error| unreachable(error.to_string()))?;
         let mut peer = PeerClient::new(channel).max_decoding_message_size(limits::RPC_MESSAGE_MAX);
-        let request =
-            pb::FollowRequest { key: Some(ask.key.to_message()), offset: ask.offset, gateway: ask.gateway.0.clone() };
+        let request = pb::FollowRequest { key: Some(key.to_message()), offset, gateway: gateway.0.clone() };
         let mut span = client_span(FOLLOW_METHOD);
         span.text("server.address", &address);
         let request = traced_request(request, span.context());

@@ -1,4 +1,4 @@
-//! Events in the download of a leading gateway.
+//! The events that a gateway receives while it reads a blob from another gateway's running download.
 
 use bytes::Bytes;
 use roadstead_proto::cache::entry::BlobLocation;
@@ -7,10 +7,11 @@ use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_upstream::error::{UpstreamFault, UpstreamMiss};
 
-/// The upstream and repository that a download was started for. The leader is responsible for their content access.
+/// The upstream and repository that a download was started for. The downloading gateway records in the metadata that
+/// this repository may use the blob.
 pub(crate) type UpstreamRepository = (UpstreamId, RepositoryName);
 
-/// An event in the download of a leading gateway.
+/// An event that a gateway receives while it reads a blob from another gateway's running download.
 #[derive(Debug)]
 pub(crate) enum FollowEvent {
     /// The upstream has answered.
@@ -19,17 +20,17 @@ pub(crate) enum FollowEvent {
         size: Option<u64>,
         /// The upstream and repository that were asked for the blob.
         from: UpstreamRepository,
-        /// The revision at which the upstream was asked.
+        /// The revision of the metadata when the upstream was asked for the blob.
         began: Revision,
     },
     Data(Bytes),
-    /// All bytes were sent and match the digest. Holds their number.
+    /// The whole blob was sent and matches its digest. The value is its size in bytes.
     Verified(u64),
     /// Where the blob is stored. `None` if it was not stored.
     Recorded(Option<BlobLocation>),
     /// The upstream does not have the blob in this repository.
     NotHere(UpstreamMiss, UpstreamRepository),
     Failed(UpstreamFault),
-    /// The gateway does not lead the download, or no longer.
+    /// The other gateway is not, or is no longer, the one that downloads the blob for the cluster.
     Gone,
 }

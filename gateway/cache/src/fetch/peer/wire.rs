@@ -7,11 +7,12 @@ use roadstead_proto::cache::entry::BlobLocation;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::time::millis;
 use roadstead_proto::wire::{DecodeError, Record};
 use roadstead_rpc::pb::peer::v1 as pb;
 use roadstead_upstream::error::{UpstreamDenial, UpstreamFault, UpstreamMiss};
 
-use crate::fetch::in_flight::error::DownloadError;
+use crate::fetch::error::FetchError;
 use crate::fetch::peer::event::{FollowEvent, UpstreamRepository};
 
 fn field(message: &'static str, field: &'static str) -> DecodeError {
@@ -36,14 +37,11 @@ fn not_here_from(m: &pb::NotHere) -> Result<FollowEvent, DecodeError> {
     Ok(FollowEvent::NotHere(not_here, on_behalf(m.upstream, &m.repository)?))
 }
 
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Encodes a failure that the upstream caused. `None` for a failure of this gateway: the followers then try themselves.
-pub(crate) fn failure_to(failure: &DownloadError) -> Option<pb::Failed> {
+/// Encodes a failed download for the other gateways that read it. `None` if the cause lies in this gateway and not in
+/// the upstream: the other gateways then try the download themselves.
+pub(crate) fn failure_to(failure: &FetchError) -> Option<pb::Failed> {
     match failure {
-        DownloadError::Upstream { fault, .. } => (!fault.is_own()).then(|| fault_to(fault)),
+        FetchError::Upstream { fault, .. } => (!fault.is_own()).then(|| fault_to(fault)),
         failure => failure.is_damage().then(|| fault_to(&UpstreamFault::Damaged(failure.to_string()))),
     }
 }
@@ -75,7 +73,8 @@ fn fault_to(fault: &UpstreamFault) -> pb::Failed {
     pb::Failed { reason: fault.exact_reason().to_owned(), message, status, retry_after_ms: wait.map(millis) }
 }
 
-/// Decodes a failure. A reason that only a later version knows becomes a bad answer.
+/// Decodes the upstream failure that another gateway has reported. An unknown reason, as a newer version may send,
+/// becomes `UpstreamFault::BadAnswer`.
 fn fault_from(m: pb::Failed) -> UpstreamFault {
     let wait = m.retry_after_ms.map(Duration::from_millis);
     let status = m.status.and_then(|status| StatusCode::from_u16(u16::try_from(status).ok()?).ok());
@@ -171,15 +170,15 @@ mod tests {
 
     #[test]
     fn a_failure_of_this_gateway_is_not_passed_on_to_followers() {
-        assert!(failure_to(&DownloadError::Abandoned).is_none());
+        assert!(failure_to(&FetchError::Abandoned).is_none());
         assert!(
-            failure_to(&DownloadError::Upstream { upstream: String::new(), fault: UpstreamFault::QueueFull }).is_none()
+            failure_to(&FetchError::Upstream { upstream: String::new(), fault: UpstreamFault::QueueFull }).is_none()
         );
     }
 
     #[test]
     fn a_follower_learns_that_the_blob_was_damaged() {
-        let fault = fault_from(failure_to(&DownloadError::TooLarge(7)).unwrap());
+        let fault = fault_from(failure_to(&FetchError::TooLarge(7)).unwrap());
         assert_eq!(fault.step("a").cause, Some(roadstead_proto::records::story::Cause::DamagedContent));
     }
 }

@@ -1,16 +1,19 @@
-//! Completes an image whose manifest was served: downloads its configuration and its layers, which the client requests next.
+//! Completes an image whose manifest was served: downloads its configuration and its layers, which the client requests
+//! next.
 //!
-//! A client does not request the layers that it already has, but the next client may need them while the upstream is unavailable. So
-//! a layer that is stored for another repository gets content access for this one. After a HEAD request nothing else is done:
-//! its client has the whole image, or only checks whether a tag has moved.
+//! A client does not request the layers that it already has, but the next client may need them while the upstream is
+//! unavailable. So if a layer is already stored for another repository, the prefetch records that the image's
+//! repository may use it too. After a HEAD request for the manifest, no layers are downloaded: that client has the
+//! whole image, or only checks whether a tag has moved.
 //!
-//! A prefetch is an ordinary download, with the same lease, content access and record as one that a client starts, so there is no
-//! second implementation. Only its start differs: few prefetches run at once, and only while few downloads are running. A queued blob
-//! holds no resources. If a client requests it first, the client starts the download at once, and the prefetch finds it running.
-//! A client that requests a blob during its prefetch joins it. It then counts as that client's download, and its slot is released.
+//! A prefetch uses the same download code as a client request. Only its start differs: few prefetches run at once, and
+//! only while few downloads are running. A queued blob holds no resources. If a client requests it first, the client
+//! starts the download at once, and the prefetch finds it running. A client that requests a blob during its prefetch
+//! joins it. The download then no longer counts towards the limit on prefetches.
 //!
-//! A failed prefetch fails no pull, and a later pull of the manifest repeats it. Prefetching pauses while an upstream fails or
-//! results cannot be stored. If its host refuses a request because it is busy, a prefetch that no client has joined ends at once.
+//! A failed prefetch fails no pull, and a later pull of the manifest repeats it. Prefetching pauses while an upstream
+//! fails or results cannot be stored. If the upstream's host refuses a request because it is busy, prefetches that no
+//! client has joined end at once.
 
 mod select_blobs;
 
@@ -24,8 +27,7 @@ use roadstead_base::config::Prefetch;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::memory::ttl_cache::Remembered;
-use roadstead_base::metadata::snapshot::UpstreamView;
-use roadstead_base::metrics::PrefetchMetrics;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
@@ -33,9 +35,9 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::time::{Monotonic, Timestamp};
 use roadstead_proto::{limits, trace};
-use roadstead_storage::parallel_ranges::SpeedUp;
 use roadstead_upstream::error::UpstreamAnswer;
 use roadstead_upstream::health::by_source::Circuit;
+use roadstead_upstream::parallel_ranges::SpeedUp;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
@@ -43,57 +45,61 @@ use tracing::debug;
 use self::select_blobs::PlannedBlob;
 use super::blob_target::BlobTarget;
 use super::blobs::Blobs;
-use super::in_flight::error::DownloadError;
+use super::error::FetchError;
 use super::in_flight::{Download, DownloadState};
 use super::manifests::Manifest;
+use crate::metrics::CacheMetrics;
 
 /// Maximum number of queued blobs. Further ones are downloaded when a client requests them. Enough for eight images of
 /// the largest kind or fifty common ones, at some 300 bytes per blob.
 const PREFETCH_QUEUE_MAX: usize = 1024;
 /// How long a blob may be queued. By then the client that received the manifest has requested the blob or is gone.
-const PREFETCH_WAIT_MAX: Duration = Duration::from_secs(5 * 60);
-/// How long prefetching pauses after a blob could not be stored, and when an incomplete image is prefetched again.
-const PREFETCH_PAUSE: Duration = Duration::from_secs(60);
-/// When the next pull of a complete image checks it again.
-const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(24 * 3600);
+const PREFETCH_WAIT_MAX: Duration = Duration::from_mins(5);
+/// How long after a complete prefetch a pull of the manifest checks again that all its blobs are stored.
+const CHECK_AGAIN_AFTER: Duration = Duration::from_hours(24);
 /// Number of manifests whose prefetch is remembered.
 const STARTED_IN_MEMORY: u64 = 100_000;
-/// The first pause while a blob is downloaded for another repository or by another gateway. It doubles.
+/// First pause before a prefetch is retried, if its blob is being downloaded for another repository or by another
+/// gateway. The pause doubles each time.
 const FIRST_RECHECK_AFTER: Duration = Duration::from_millis(500);
 /// Number of prefetched blobs remembered as not yet requested by a client. Used for a metric.
 const PREFETCHED_IN_MEMORY: u64 = 10_000;
 
-/// Starts prefetches. See the module documentation.
+/// Downloads the configuration and the layers of an image in the background, when its manifest is served.
 pub struct Prefetcher {
     blobs: Arc<Blobs>,
     clock: Arc<dyn Clock>,
-    metrics: PrefetchMetrics,
+    metrics: CacheMetrics,
     tasks: TaskTracker,
     /// Limits the blobs that wait or are downloaded.
     queue: ConcurrencyLimits<GroupId>,
     /// Limits concurrent prefetches.
     running: ConcurrencyLimits<GroupId>,
-    /// Cancelled when the process drains. No prefetch begins after that.
+    /// Cancelled when the gateway begins to shut down. No prefetch starts after that.
     stopped: CancellationToken,
     /// Why prefetching pauses, and until when.
     pauses: Mutex<HashMap<PrefetchPause, Monotonic>>,
     /// Prefetched blobs that no client has requested yet.
     unused: Cache<Digest, ()>,
-    /// The manifests whose prefetch has started, with the time of their cache entry: one that was deleted needs another prefetch.
+    /// The manifests whose prefetch has started, each with the creation time of its cache entry. If the entry is
+    /// deleted and created again, the time differs, and the manifest is prefetched again.
     started: Remembered<EntryRef, (Timestamp, Scope)>,
 }
 
 /// How much a prefetch does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
-    /// It obtains content access to blobs that are stored for another repository.
+    /// Downloads nothing. If a blob is already stored for another repository, records that the image's repository may
+    /// use it too.
     StoredBlobs,
-    /// It also downloads the other blobs.
+    /// Downloads the image's blobs that are not stored. For those that are, records that the image's repository may use
+    /// them.
     AllBlobs,
 }
 
 struct QueuedBlob {
-    /// Restricted to the upstream that the manifest came from.
+    /// The authorisation of the pull that triggered the prefetch, restricted to the upstream that the manifest came
+    /// from.
     permit: Permit,
     view: Arc<UpstreamView>,
     blob: PlannedBlob,
@@ -104,18 +110,21 @@ struct QueuedBlob {
 /// Why prefetching pauses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum PrefetchPause {
-    /// The upstream failed or asked for a pause. Its capacity is left to client requests.
+    /// The upstream has failed or asked for a pause. Prefetches from it are suspended, so that only client requests
+    /// reach it.
     Upstream(UpstreamId),
-    /// A prefetched blob of this group could not be stored, so a client request downloads it again.
+    /// A prefetched blob of this group (tenant) could not be stored. Further prefetches would be wasted, because their
+    /// blobs would have to be downloaded again.
     Store(GroupId),
 }
 
 /// How the prefetch of a blob has ended, with its label in the metrics.
 #[derive(Debug, Clone, Copy)]
 enum Outcome {
-    /// The image has the blob, a client is downloading it, or the upstream does not have it.
+    /// Nothing is left to do: the blob is cached, a client is downloading it, or the upstream does not have it.
     Done(&'static str),
-    /// The blob is being downloaded for another repository or by another gateway, or its host accepts no further connection.
+    /// Try again later: the blob is being downloaded for another repository or by another gateway, or the upstream's
+    /// host accepts no further connection.
     Later(&'static str),
     Failed(&'static str),
 }
@@ -124,7 +133,7 @@ impl Prefetcher {
     pub fn new(
         blobs: Arc<Blobs>,
         clock: Arc<dyn Clock>,
-        metrics: PrefetchMetrics,
+        metrics: CacheMetrics,
         tasks: TaskTracker,
         settings: Prefetch,
     ) -> Arc<Self> {
@@ -136,7 +145,8 @@ impl Prefetcher {
             metrics,
             tasks,
             queue: ConcurrencyLimits::new(PREFETCH_QUEUE_MAX * 3 / 2, PREFETCH_QUEUE_MAX),
-            // One group alone uses what is configured. If its downloads stall, others still get half as much.
+            // One group (tenant) may run the configured number of prefetches. The limit for all groups is 1.5 times
+            // that, so that other groups can still prefetch if the downloads of one group stall.
             running: ConcurrencyLimits::new(at_once + at_once.div_ceil(2), at_once),
             stopped: CancellationToken::new(),
             pauses: Mutex::default(),
@@ -189,25 +199,27 @@ impl Prefetcher {
     pub fn blob_served(&self, digest: &Digest) -> bool {
         let is_first = self.unused.contains_key(digest) && self.unused.remove(digest).is_some();
         if is_first {
-            self.metrics.used();
+            self.metrics.prefetches_used.add(1);
         }
         is_first
     }
 
     fn finish(&self, outcome: Outcome, manifest: EntryRef, started: (Timestamp, Scope)) {
         if !matches!(outcome, Outcome::Done(_)) {
-            self.started.insert(manifest, started, PREFETCH_PAUSE);
+            self.started.insert(manifest, started, limits::REFETCH_PAUSE);
         }
         let (Outcome::Done(label) | Outcome::Later(label) | Outcome::Failed(label)) = outcome;
-        self.metrics.ended(label);
+        self.metrics.prefetches.add(label, 1);
     }
 
-    /// Prefetches a blob when it is its turn. If it is being downloaded elsewhere, content access is obtained afterwards.
+    /// Prefetches a blob as soon as the concurrency limit allows. If the blob is already being downloaded for another
+    /// repository or by another gateway, tries again after a pause. Once the blob is stored, the retry records that the
+    /// queued blob's repository may use it too.
     async fn run(&self, queued: &QueuedBlob) -> Outcome {
         let mut pause = FIRST_RECHECK_AFTER;
         loop {
             let slot = self.running.take(&queued.view.pulling_group()).await;
-            self.blobs.quiet().await;
+            self.blobs.downloads.quiet().await;
             let outcome = self.prefetch(queued).await;
             if !matches!(outcome, Outcome::Later(_)) || pause > PREFETCH_WAIT_MAX / 2 {
                 return outcome;
@@ -229,7 +241,8 @@ impl Prefetcher {
         if now.since(*since) > PREFETCH_WAIT_MAX {
             return Outcome::Failed("late");
         }
-        // A result could not be recorded, and would be downloaded again.
+        // The prefetch is skipped if the metadata is unavailable. The blob could not be recorded there, and would have
+        // to be downloaded again.
         let Ok(looked_up) = metadata.look_up(permit.registry(), repository, &blob.digest).await else {
             return Outcome::Failed("no_metadata");
         };
@@ -240,7 +253,8 @@ impl Prefetcher {
         if *scope == Scope::StoredBlobs && !may_share {
             return Outcome::Done("not_needed");
         }
-        // A prefetch does not probe the circuit breaker either: that is left to requests that need the answer.
+        // A prefetch is never the trial request that tests whether a failing upstream has recovered. That is left to
+        // requests that a client waits for.
         if !client.is_available(view, Circuit::Blobs) || self.is_paused(PrefetchPause::Upstream(view.upstream.id), now)
         {
             return Outcome::Failed("upstream_failing");
@@ -263,7 +277,8 @@ impl Prefetcher {
                 UpstreamAnswer::Here(Some(_)) => return Outcome::Done("shared"),
                 UpstreamAnswer::NotHere(_) => return Outcome::Done("not_here"),
                 UpstreamAnswer::Here(None) if *scope == Scope::StoredBlobs => return Outcome::Failed("failed"),
-                // Only a download proves that the repository has the blob.
+                // The blob is stored for another repository, but the upstream has not confirmed that this repository
+                // contains it. Only a download can prove that.
                 UpstreamAnswer::Here(None) => {}
             }
         }
@@ -277,12 +292,13 @@ impl Prefetcher {
         }
     }
 
-    /// Waits until a download that a prefetch has started ends, or a client joins it.
+    /// Waits until a prefetch download ends, or until a client requests the blob and so takes the download over.
     async fn await_download(&self, download: &Arc<Download>, speed_up: SpeedUp) -> Outcome {
         let BlobTarget { view, repository, digest, .. } = download.target();
-        // Inserted at the start, because a client may request the blob while it is being prefetched.
+        // The digest is marked as prefetched before the download ends, because a client may request the blob in the
+        // meantime.
         self.unused.insert(*digest, ());
-        let _running = self.metrics.running();
+        let _running = self.metrics.prefetches_running.begin();
         let ended = || download.priority().ended_as_prefetch();
         if speed_up.run(ended()).await.is_none() {
             self.pause(PrefetchPause::Upstream(view.upstream.id), limits::FAULT_TTL);
@@ -295,7 +311,7 @@ impl Prefetcher {
         let is_kept = self.blobs.metadata.cached(view, repository, digest).is_some();
         let ended = download.answered().await;
         if let (DownloadState::Verified { size }, true) = (&ended, is_kept) {
-            self.metrics.fetched(*size);
+            self.metrics.prefetch_bytes.add(*size);
             return Outcome::Done("fetched");
         }
         self.unused.remove(digest);
@@ -303,16 +319,16 @@ impl Prefetcher {
             DownloadState::AlreadyStored(_) => Outcome::Done("stored"),
             DownloadState::NotHere(_) => Outcome::Done("not_here"),
             DownloadState::Verified { .. } => {
-                self.pause(PrefetchPause::Store(view.pulling_group()), PREFETCH_PAUSE);
+                self.pause(PrefetchPause::Store(view.pulling_group()), limits::REFETCH_PAUSE);
                 Outcome::Failed("not_stored")
             }
-            DownloadState::Failed(DownloadError::Elsewhere) => Outcome::Later("elsewhere"),
+            DownloadState::Failed(FetchError::Elsewhere) => Outcome::Later("elsewhere"),
             DownloadState::Failed(failure) => {
                 debug!(%digest, upstream = %view.label, failure = failure.detail(), "a prefetch failed");
-                if matches!(failure, DownloadError::Spool(_)) {
-                    self.pause(PrefetchPause::Store(view.pulling_group()), PREFETCH_PAUSE);
+                if matches!(failure, FetchError::Spool(_)) {
+                    self.pause(PrefetchPause::Store(view.pulling_group()), limits::REFETCH_PAUSE);
                 }
-                if let DownloadError::Upstream { fault, .. } = failure {
+                if let FetchError::Upstream { fault, .. } = failure {
                     let pause = fault.retry_after().unwrap_or_default().max(limits::FAULT_TTL);
                     self.pause(PrefetchPause::Upstream(view.upstream.id), pause);
                 }

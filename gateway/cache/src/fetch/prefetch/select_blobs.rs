@@ -1,4 +1,4 @@
-//! Selects the blobs of a manifest that are worth prefetching. Pure.
+//! Selects the blobs of a manifest that are worth prefetching. Does no I/O.
 //!
 //! Only image configurations and image layers are selected: a client that received an image manifest requests these
 //! next. An index leads to only one of many manifests, and few clients read attestations, signatures, charts and other
@@ -72,8 +72,7 @@ impl PlanDescriptor {
 /// manifest. Limited in number and bytes: the rest is downloaded when a client requests it.
 pub(super) fn plan(manifest: &[u8]) -> Vec<PlannedBlob> {
     let Ok(PlanManifest { config, layers }) = serde_json::from_slice(manifest) else { return Vec::new() };
-    // The configuration of an attestation has the media type of an image configuration. Only its layers tell the
-    // difference.
+    // Build attestations use the same config media type as images, so the media types of the layers are checked too.
     if !config.is_configuration() || !layers.iter().any(PlanDescriptor::is_layer) {
         return Vec::new();
     }
@@ -123,7 +122,9 @@ mod tests {
     /// The numbers encoded in the planned digests. Checks the sizes as well.
     fn planned(manifest: &[u8]) -> Vec<u64> {
         let plan = plan(manifest);
-        plan.iter().for_each(|planned| assert_eq!(planned.digest.to_string(), digest(planned.size)));
+        for planned in plan.iter() {
+            assert_eq!(planned.digest.to_string(), digest(planned.size));
+        }
         plan.iter().map(|planned| planned.size).collect()
     }
 

@@ -1,11 +1,11 @@
 //! Stores fetched content: first in object storage, then in the metadata, where other gateways find it.
 //!
-//! While the metadata accepts no writes, results become pending records. Their bytes are already in object storage,
-//! under a provisional key. Pending records are in memory only: if the gateway ends first, its objects stay unreferenced
-//! until [`crate::upkeep::store_space`] deletes them.
+//! While the metadata accepts no writes, the writes are queued as *pending records*. Their bytes are already in object
+//! storage, under a provisional key. Pending records are in memory only: if the gateway ends first, its objects stay
+//! unreferenced until `roadstead_upkeep::store_space` deletes them.
 
 mod pending_record;
-mod pending_writer;
+mod retry_after_metadata_outage;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::media_type::MediaType;
 use roadstead_proto::metadata::outcome::CompletionResult;
 use roadstead_proto::time::Monotonic;
-use roadstead_proto::trace;
+use roadstead_proto::{limits, trace};
 use roadstead_storage::blob::{BlobStore, PutBody};
 use roadstead_storage::error::{Rejection, StorageError};
 use roadstead_storage::temp_file::TempFile;
@@ -33,27 +33,29 @@ use tracing::{debug, warn};
 
 use self::pending_record::PendingRecord;
 pub(super) use self::pending_record::RecordTarget;
-use self::pending_writer::PendingWriter;
-use crate::cluster::leases::{HeldLease, LeaseResponse, Session};
+use self::retry_after_metadata_outage::PendingWriter;
+use crate::cluster::session::{HeldLease, LeaseResponse, Session};
 use crate::metadata_cache::{AccessibleContent, CacheGeneration, MetadataCache};
+use crate::metrics::CacheMetrics;
 use crate::stored_objects::StoredObjects;
-use roadstead_base::metadata::snapshot::UpstreamView;
-use roadstead_base::metrics::DownloadMetrics;
 use roadstead_base::telemetry::log_limit::LogLimit;
 use roadstead_base::telemetry::steps;
+use roadstead_metadata::snapshot::UpstreamView;
 
 static UNSTORED: LogLimit = LogLimit::new();
-/// How often refused manifests are stored again.
-const STORE_AGAIN: Duration = Duration::from_secs(10);
-/// Most bytes of refused manifests. Beyond that, the oldest are stored when they are pulled again after a restart.
+/// Most bytes of manifests that wait for another attempt to store them. Beyond that, the oldest are dropped from the
+/// queue, and are stored only when they are next fetched from the upstream.
 const REFUSED_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Most bytes of manifests that are being stored. If the store is slow, further ones count as refused.
+/// Most bytes of manifests that are being uploaded at once. If the store is slow, further manifests are queued for a
+/// later attempt.
 const STORING_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// How long the record of a moved tag waits until its manifest is stored. Other gateways serve the previous image until then.
+/// When a tag points to a new manifest, how long the update of the tag in the metadata waits for that manifest to be
+/// stored. The wait is short, because other gateways serve the previous image until the update.
 const MOVED_TAG_WAIT: Duration = Duration::from_secs(1);
 
-/// A manifest that clients get from memory, so that no pull would store it if the store refuses it now.
+/// A fetched manifest that is not in the object store yet. Clients get it from memory, so no pull fetches it again: if
+/// storing it fails, it has to be queued for another attempt.
 pub(super) struct UnstoredManifest {
     pub(super) target: RecordTarget,
     pub(super) content: FetchedContent,
@@ -61,22 +63,33 @@ pub(super) struct UnstoredManifest {
     pub(super) tag: Option<(TagVerdict, Monotonic)>,
 }
 
-/// Stores content, and records it now or later.
+/// Whether writing a fetched manifest to the metadata replaces an earlier entry for its tag.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Supersedes {
+    Nothing,
+    /// The metadata already has an entry for the tag. Other gateways serve the image of that entry until it is
+    /// replaced.
+    Answer,
+}
+
+/// Writes fetched blobs and manifests to the object store and then to the metadata. Failed metadata writes are retried
+/// later.
 pub struct Recorder {
     store: Arc<dyn BlobStore>,
     metadata: Arc<MetadataCache>,
     objects: Arc<StoredObjects>,
     session: Arc<Session>,
     clock: Arc<dyn Clock>,
-    metrics: DownloadMetrics,
+    metrics: CacheMetrics,
     tasks: TaskTracker,
     pending: PendingWriter,
     refused: Mutex<VecDeque<UnstoredManifest>>,
-    /// One permit per byte of the manifests that may be stored now.
+    /// Limits the bytes of manifests that are being uploaded. One permit per byte.
     storing: Arc<Semaphore>,
 }
 
-/// The body of a manifest, whose digest was computed when it arrived.
+/// Wraps the bytes of a manifest as an upload body. The body counts as verified, because the digest was computed when
+/// the manifest arrived.
 fn whole(bytes: Bytes) -> PutBody {
     PutBody::verified(Box::pin(futures::stream::iter([Ok(bytes)])))
 }
@@ -88,7 +101,7 @@ impl Recorder {
         objects: Arc<StoredObjects>,
         session: Arc<Session>,
         clock: Arc<dyn Clock>,
-        metrics: DownloadMetrics,
+        metrics: CacheMetrics,
         tasks: TaskTracker,
     ) -> Self {
         let pending = PendingWriter::new(Arc::clone(&metadata), Arc::clone(&session), Arc::clone(&clock));
@@ -97,7 +110,8 @@ impl Recorder {
         Self { store, metadata, objects, session, clock, metrics, tasks, pending, refused, storing }
     }
 
-    /// A blob that an upstream has delivered to this gateway. Callers change the fields that differ for other content.
+    /// Describes a blob that this gateway has downloaded, for its record in the metadata. For manifests and copies from
+    /// other regions, callers override the fields that differ.
     pub(super) fn fetched(&self, object: ObjectKey, size: u64, group: GroupId) -> FetchedContent {
         FetchedContent {
             object,
@@ -105,8 +119,6 @@ impl Recorder {
             size,
             media_type: MediaType::octet_stream(),
             kind: ContentKind::Blob,
-            // A second hash would cost as much as all other processing of a byte.
-            sha1: None,
             children: Vec::new(),
             unreadable: None,
             copied: false,
@@ -115,7 +127,8 @@ impl Recorder {
         }
     }
 
-    /// The content access that the metadata will have, as far as this gateway knows the earlier one.
+    /// Builds the record that lets a repository use `content`, as the metadata will hold it after the write. Starts
+    /// from the previous such record, if that is in memory.
     pub(super) fn access(&self, target: &RecordTarget, content: &FetchedContent) -> ContentAccess {
         let before = self.metadata.access(&target.entry, target.upstream_epoch, &content.object.digest);
         content.access(before.as_ref(), target.upstream_epoch, self.clock.now(), Revision::default())
@@ -144,14 +157,15 @@ impl Recorder {
         false
     }
 
-    /// Turns a temporary file into its object. Returns whether it was stored.
+    /// Makes a completely written temporary file the stored object of its blob. Returns whether that succeeded.
     pub(super) async fn commit(&self, temp_file: TempFile) -> bool {
         let object = *temp_file.key();
         !self.objects.is_closed() && self.is_stored(&object, self.store.commit(temp_file).await)
     }
 
-    /// Records stored content, and the upstream's answer for the tag with its time. `None` if nothing was recorded or
-    /// will be.
+    /// Writes to the metadata that `content` is stored, and queues a retry if the write fails. `tag` is the upstream's
+    /// answer for the requested tag, and the time of that answer. Returns `None` if the content is not recorded and no
+    /// retry is queued.
     pub(super) async fn record(
         &self,
         lease: HeldLease,
@@ -169,11 +183,13 @@ impl Recorder {
             Ok(CompletionResult::Live(None)) => None,
             Ok(CompletionResult::Outdated) => {
                 debug!(%object, "purged or changed during the download: not recorded");
-                // What was cached in memory during the fetch is outdated too.
+                // The cache was cleared or the upstream was reconfigured during the fetch, so the metadata rows in
+                // memory are outdated too.
                 self.metadata.forget();
                 None
             }
-            // The metadata may have recorded it despite the error. The next attempt then finds it stored.
+            // The write may have succeeded despite the error. Retrying is safe: the retry then finds the object already
+            // recorded.
             Err(error) => {
                 warn!(%object, %error, "the metadata did not confirm the record of a stored object: it is recorded later");
                 Some(self.record_later(key?, target, content, tag))
@@ -198,25 +214,28 @@ impl Recorder {
             _held: Some(self.objects.hold(content.object)),
             content: Some(content),
             tag,
-            _unrecorded: self.metrics.unrecorded(),
+            _unrecorded: self.metrics.unrecorded.begin(),
         });
         accessible
     }
 
-    /// Stores a manifest and records it, in the background. Without a lease, it becomes a pending record: the metadata
-    /// may be available again by now. The tag is recorded even if its manifest is not stored, and soon if it `supersedes` another image.
+    /// Writes a manifest to the object store and then to the metadata, in the background. Without a `lease`, the
+    /// metadata write is queued until one can be acquired. The tag is written to the metadata even if the manifest
+    /// cannot be stored. If it replaces an earlier entry for the tag (`supersedes`), it waits at most `MOVED_TAG_WAIT`
+    /// for the manifest to be stored.
     pub(super) fn store_manifest(
         self: &Arc<Self>,
         (view, generation): (Arc<UpstreamView>, CacheGeneration),
         mut lease: Option<HeldLease>,
         UnstoredManifest { target, content, bytes, mut tag }: UnstoredManifest,
-        supersedes: bool,
+        supersedes: Supersedes,
     ) {
+        let supersedes = supersedes == Supersedes::Answer;
         let is_full = self.is_full_for(content.group);
         let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let storing = Arc::clone(&self.storing).try_acquire_many_owned(size).ok().filter(|_| !is_full);
         let recorder = Arc::clone(self);
-        let unrecorded = self.metrics.unrecorded();
+        let unrecorded = self.metrics.unrecorded.begin();
         self.tasks.spawn(trace::in_background(async move {
             let _unrecorded = unrecorded;
             let _held = recorder.objects.hold(content.object);
@@ -256,10 +275,10 @@ impl Recorder {
         }
     }
 
-    /// Stores refused manifests as soon as the store takes them.
+    /// Periodically retries the manifests that the object store has refused.
     async fn store_refused(&self) {
         loop {
-            tokio::time::sleep(STORE_AGAIN).await;
+            tokio::time::sleep(limits::BUCKET_RETRY_PAUSE).await;
             while let Some(manifest) = { self.refused.lock().pop_front() } {
                 let held = self.objects.hold(manifest.content.object);
                 if !self.upload(&manifest.content.object, whole(manifest.bytes.clone())).await {
@@ -283,7 +302,7 @@ impl Recorder {
         bytes: Bytes,
     ) {
         let recorder = Arc::clone(self);
-        let unrecorded = self.metrics.unrecorded();
+        let unrecorded = self.metrics.unrecorded.begin();
         self.tasks.spawn(async move {
             let _unrecorded = unrecorded;
             let key = LeaseKey::Manifest(target.entry.clone());
@@ -303,8 +322,8 @@ impl Recorder {
         });
     }
 
-    /// Records the upstream's answer for a tag whose content is already known: in the background, or when the metadata is
-    /// available again if there is no lease.
+    /// Writes the upstream's answer for a tag to the metadata, without a manifest. With a `lease`, the write starts at
+    /// once in the background. Without one, it is queued until a lease can be acquired.
     pub(super) fn confirm_tag(self: &Arc<Self>, lease: Option<HeldLease>, target: RecordTarget, verdict: TagVerdict) {
         let record = PendingRecord {
             key: LeaseKey::Manifest(target.entry.clone()),
@@ -312,7 +331,7 @@ impl Recorder {
             content: None,
             _held: None,
             tag: Some((verdict.clone(), self.clock.monotonic())),
-            _unrecorded: self.metrics.unrecorded(),
+            _unrecorded: self.metrics.unrecorded.begin(),
         };
         let Some(lease) = lease else { return self.pending.push(record) };
         let recorder = Arc::clone(self);
@@ -325,12 +344,12 @@ impl Recorder {
         });
     }
 
-    /// Whether a group gets no new entries.
+    /// Whether a group has so many cache entries that no new ones are recorded for it.
     pub(super) fn is_full_for(&self, group: GroupId) -> bool {
         self.objects.is_full_for(group)
     }
 
-    /// Writes pending records whenever the metadata is available, until `stop`.
+    /// Retries failed writes to the metadata and failed uploads of manifests, until `stop` is cancelled.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         tokio::select! {
             () = self.pending.run(stop) => {}

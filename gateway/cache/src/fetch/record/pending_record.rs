@@ -1,6 +1,6 @@
-//! A result that waits to be written to the metadata.
+//! The result of a fetch from an upstream, while it waits to be written to the metadata.
 
-use roadstead_base::metrics::GaugeGuard;
+use roadstead_base::metrics::RunningGuard;
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::cache::lease::{Completion, FetchedContent, LeaseKey, TagVerdict};
 use roadstead_proto::epoch::{Epoch, FencingToken, Revision};
@@ -8,12 +8,13 @@ use roadstead_proto::time::Monotonic;
 
 use crate::stored_objects::StoredRead;
 
-/// What a result was fetched for. A purge of the entry or a change of the upstream since then discards the result.
+/// The cache entry that content was fetched for. The fetched content is discarded if, since the fetch began, the entry
+/// was deleted or the upstream's address or account has changed.
 #[derive(Debug, Clone)]
 pub(crate) struct RecordTarget {
     pub(crate) entry: EntryRef,
     pub(crate) upstream_epoch: Epoch,
-    /// The earliest revision at which a gateway began to fetch it.
+    /// The earliest revision of the metadata at which a gateway began to fetch the content.
     pub(crate) began: Revision,
 }
 
@@ -37,14 +38,15 @@ pub(super) struct PendingRecord {
     pub(super) content: Option<FetchedContent>,
     /// Keeps the content from being deleted as an object that nothing refers to.
     pub(super) _held: Option<StoredRead>,
-    /// The upstream's answer for the tag, and its time.
+    /// What the upstream answered for the requested tag, and when.
     pub(super) tag: Option<(TagVerdict, Monotonic)>,
-    /// Counts the result as unrecorded until dropped.
-    pub(super) _unrecorded: GaugeGuard,
+    /// Keeps this record counted in the `roadstead_unrecorded` gauge until it is dropped.
+    pub(super) _unrecorded: RunningGuard,
 }
 
 impl PendingRecord {
-    /// The completion to record under a lease. A tag is recorded as of the time of its answer, so that it never replaces a later one.
+    /// Builds the command that writes this record to the metadata. The command carries the age of the upstream's answer
+    /// for the tag, so that a delayed write never overwrites a newer answer.
     pub(super) fn completion(&self, key: LeaseKey, token: FencingToken, now: Monotonic) -> Completion {
         let tag = self.tag.clone().map(|(mut verdict, answered_at)| {
             if let TagVerdict::Names { age, .. } = &mut verdict {

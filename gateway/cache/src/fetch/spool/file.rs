@@ -1,4 +1,5 @@
-//! The files of a spool, and how the groups share the disk for temporary ones.
+//! The files in which running downloads buffer their bytes, and how groups (tenants) share the disk space for these
+//! files.
 
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -14,7 +15,7 @@ use roadstead_proto::configuration::registry::GroupId;
 use roadstead_storage::free_space::FreeSpaceFloor;
 use roadstead_storage::temp_file::TempFileReader;
 
-/// A file with bytes of a body, at their position in the body.
+/// A file that holds bytes of a download, each at its offset in the blob.
 pub trait SpoolFile: Debug + Send + Sync {
     /// Reads into `buffer` the bytes from `offset` on. Blocks.
     fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
@@ -48,7 +49,7 @@ impl SpoolFolder {
     }
 }
 
-/// A temporary file, which disappears with its last reader or the process.
+/// A temporary file without a name. Its space is freed when the last handle is closed or the process ends.
 #[derive(Debug)]
 pub struct UnnamedFile {
     pub(crate) file: Arc<File>,
@@ -58,8 +59,9 @@ pub struct UnnamedFile {
 }
 
 impl UnnamedFile {
-    /// Writes bytes at `offset`. A group has to leave as much space above the floor as its files take, so that the layers of other
-    /// groups can still be stored. Blocks.
+    /// Writes bytes at `offset`. Blocks. Fails if the disk would be left with less than the configured minimum of free
+    /// space plus the size of all download files of this group (tenant). This leaves room for the downloads of other
+    /// groups.
     pub(crate) fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let length = bytes.len() as u64;
         let of_group = self.of_group.load(Ordering::Relaxed);

@@ -1,17 +1,19 @@
-//! An append-only buffer with one writer and many readers, each at its own pace.
+//! A *spool* is the buffer of a running download. It is append-only, and has one writer and many readers, each at its
+//! own pace.
 //!
 //! The latest bytes are in memory and are shared with readers without copying. A spool that outgrows its share of
-//! memory continues in files. If the store is a directory, this is the store's temporary file, which becomes the object.
-//! Otherwise, or once that file takes no more, it is an unnamed file, which disappears with the last reader or the
-//! process. If no file can be written, the spool is *unbacked*: it holds only a window, the writer waits for the
+//! memory continues in files. If the store is a directory, this is the store's temporary file, which becomes the
+//! object. Otherwise, or once that file takes no more, it is an unnamed file, which disappears with the last reader or
+//! the process. If no file can be written, the spool is *unbacked*: it holds only a window, the writer waits for the
 //! slowest reader, and a late reader cannot attach because the beginning is gone.
 //!
 //! Memory is bounded by [`limits::SPOOL_MEMORY_PER_DOWNLOAD`] per spool, and by a common budget over all spools.
 //!
-//! Serving clients has priority over storing: if a disk is full or a bucket fails, the blob is not cached, but no pull fails.
+//! Serving clients has priority over storing: if a disk is full or a bucket fails, the blob is not cached, but no pull
+//! fails.
 
 pub(crate) mod file;
-mod window;
+mod memory_and_slow_readers;
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -28,16 +30,17 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use self::file::{SpoolFile, SpoolFolder, UnnamedFile};
-use self::window::{KEPT_BYTES, ReaderPosition, SHARE_BYTES, SpoolState};
+use self::memory_and_slow_readers::{KEPT_BYTES, ReaderPosition, SHARE_BYTES, SpoolState};
 use crate::stored_objects::StoredRead;
 
 /// Bytes per read from the file, and per item of a reader's stream. A stalled client holds one item.
 const READ_BYTES: u64 = 128 * 1024;
-/// The same once all stalled clients together hold [`UNREAD_BYTES_MAX`].
+/// The smaller read size that is used when slow clients together hold [`UNREAD_BYTES_MAX`] bytes in their response
+/// buffers.
 const SMALL_READ_BYTES: u64 = 16 * 1024;
 const UNREAD_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Failure to write or read a spool.
+/// Failure to write or read the buffer of a running download.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum SpoolError {
     #[error("{action}: {cause}")]
@@ -46,10 +49,11 @@ pub enum SpoolError {
         action: &'static str,
         cause: Arc<std::io::Error>,
     },
-    /// The spool is unbacked and has dropped the requested bytes: the reader was late or stalled.
+    /// The requested bytes are gone. No file could be written, so only the latest bytes were kept, and this reader came
+    /// late or stalled.
     #[error("there is no room to store a download, and its beginning is no longer available")]
     Passed,
-    /// The spool is unbacked and has no readers.
+    /// The downloaded bytes can neither be written to a file nor sent to a reader, so continuing is useless.
     #[error("there is no room to store a download, and this one has no readers")]
     Unread,
 }
@@ -58,17 +62,18 @@ pub(super) fn failed(action: &'static str) -> impl FnOnce(std::io::Error) -> Spo
     move |cause| SpoolError::File { action, cause: Arc::new(cause) }
 }
 
-/// The folder for spool files, and the memory budget that all spools share.
+/// The resources that the buffers of all running downloads share: a folder for temporary files, and a memory budget.
 #[derive(Debug, Clone)]
 pub struct SpoolSpace {
     folder: Arc<SpoolFolder>,
-    /// One permit per KiB.
+    /// The memory budget of all download buffers. One semaphore permit stands for 1 KiB.
     memory: Arc<Semaphore>,
-    /// One permit per byte that readers have got and clients have not read.
+    /// Limits the bytes that were handed to response bodies and that clients have not read yet. One permit per byte.
     unread: Arc<Semaphore>,
 }
 
-/// An item of a reader's stream, with its share of the memory for unread bytes.
+/// A chunk of a response body. It counts towards the memory limit for bytes that clients have not read yet, until it is
+/// dropped.
 pub(super) struct UnreadBytes {
     pub(super) bytes: Bytes,
     pub(super) _share: OwnedSemaphorePermit,
@@ -81,46 +86,48 @@ impl AsRef<[u8]> for UnreadBytes {
 }
 
 impl SpoolSpace {
-    /// Creates spools in `folder`, which must exist. `floor` is the free space to leave on its disk, `memory` the
-    /// common budget in bytes.
+    /// `folder` receives the temporary files of downloads and must exist. `floor` is the free space to leave on its
+    /// disk. `memory` is the budget in bytes for all download buffers together.
     pub fn new(folder: PathBuf, floor: FreeSpaceFloor, memory: u64) -> Self {
         let permits = usize::try_from(memory / 1024).unwrap_or(Semaphore::MAX_PERMITS).min(Semaphore::MAX_PERMITS);
         let unread = Arc::new(Semaphore::new(UNREAD_BYTES_MAX));
         Self { folder: Arc::new(SpoolFolder::new(folder, floor)), memory: Arc::new(Semaphore::new(permits)), unread }
     }
 
-    /// Creates an empty spool for a download of `group`.
+    /// Creates an empty buffer for a download of `group`.
     pub fn spool(&self, group: GroupId) -> Spool {
         Spool { space: self.clone(), group, state: Mutex::default(), room: Notify::new(), stored: OnceLock::new() }
     }
 }
 
-/// An append-only buffer, described in the module documentation. One writer calls [`Spool::push`] and writes the files.
-/// Any number of [`SpoolReader`]s attach.
+/// The buffer of a running download: append-only, in memory and then in files. One writer calls [`Spool::push`] and
+/// writes the files. Any number of [`SpoolReader`]s read it, each at its own pace.
 #[derive(Debug)]
 pub struct Spool {
     space: SpoolSpace,
     group: GroupId,
     state: Mutex<SpoolState>,
-    /// Notified when a reader of an unbacked spool has advanced.
+    /// Notified when a reader has advanced or was dropped. If no file can be written, the writer waits for this before
+    /// it buffers more bytes.
     room: Notify,
-    /// The stored object with the bytes. It is not deleted before the last reader ends.
+    /// Once the blob is in the object store, this guard keeps the object from being deleted until the last reader of
+    /// the download ends.
     stored: OnceLock<StoredRead>,
 }
 
 impl Spool {
-    /// Keeps the stored object from being deleted as long as the spool exists.
+    /// Keeps the downloaded blob from being deleted from the object store as long as this buffer exists.
     pub fn keep(&self, stored: StoredRead) {
-        // A download has one object.
+        // `set` fails on a second call. The error is ignored, because a download is stored as only one object.
         let _ = self.stored.set(stored);
     }
 
-    /// The stored object that the spool keeps from being deleted.
+    /// The key of the downloaded blob in the object store, if `keep` has been called.
     pub fn kept_object(&self) -> Option<ObjectKey> {
         self.stored.get().map(StoredRead::object)
     }
 
-    /// Whether all bytes since the first one are still available.
+    /// Whether the blob can still be read from its first byte on.
     pub fn has_beginning(&self) -> bool {
         self.state.lock().has_beginning()
     }
@@ -137,8 +144,8 @@ impl Spool {
         Some(SpoolReader { spool: Arc::clone(self), id })
     }
 
-    /// Appends bytes, which are readable at once. The writer waits for [`Spool::room`] first, and keeps
-    /// [`Spool::unwritten`] bounded.
+    /// Appends bytes, which are readable at once. To bound memory, the caller must await [`Spool::room`] first, and
+    /// must regularly write the pieces from [`Spool::unwritten`] to a file.
     pub fn push(&self, bytes: Bytes) {
         let mut state = self.state.lock();
         let offset = state.len;
@@ -150,8 +157,8 @@ impl Spool {
         }
     }
 
-    /// The pieces that must be written to a file, starting at the end of the file. `None` if the spool fits in memory
-    /// or is unbacked.
+    /// The buffered pieces that still have to be written to a file, in order. `None` if the download fits in memory, or
+    /// if no file can be written.
     pub fn unwritten(&self) -> Option<Vec<Bytes>> {
         let state = self.state.lock();
         let from = state.in_file;
@@ -169,10 +176,10 @@ impl Spool {
         (state.recent_from() == 0).then(|| state.recent.iter().map(|(_, piece)| piece.clone()).collect())
     }
 
-    /// Creates an unnamed file for this spool. Blocks.
+    /// Creates an unnamed file to buffer this download. Blocks.
     ///
     /// # Errors
-    /// If the folder takes no file, or its disk has no room.
+    /// If the file cannot be created, or the disk is too full.
     pub fn unnamed_file(&self) -> Result<Arc<UnnamedFile>, SpoolError> {
         self.space.folder.create(self.group).map(Arc::new).map_err(failed("creating the spool file"))
     }
@@ -190,8 +197,8 @@ impl Spool {
         pieces.iter().try_for_each(&mut write).map_err(failed("writing the spool file"))
     }
 
-    /// Notes that the files hold everything before `in_file`, the latest part of it in `file`. Older pieces leave
-    /// memory.
+    /// Notes that the first `in_file` bytes of the blob are now on disk, and that the latest of them went to `file`.
+    /// Frees the memory of older pieces.
     pub fn written(&self, file: Arc<dyn SpoolFile>, in_file: u64) {
         let mut state = self.state.lock();
         let from = state.in_file;
@@ -202,7 +209,8 @@ impl Spool {
         state.settle();
     }
 
-    /// Makes the spool unbacked, because no file can be written.
+    /// Switches to memory-only mode, because no file can be written. Only the latest bytes are then kept, and the
+    /// writer waits for the slowest reader.
     pub fn unback(&self) {
         let mut state = self.state.lock();
         state.unbacked = true;
@@ -213,22 +221,24 @@ impl Spool {
         self.state.lock().readers.values().filter(|reader| !reader.is_upload).count()
     }
 
-    /// Whether the spool has readers.
+    /// Whether the download currently has at least one reader.
     pub fn is_read(&self) -> bool {
         !self.state.lock().readers.is_empty()
     }
 
-    /// Whether the spool is unbacked, so that its beginning may be gone.
+    /// Whether the buffer is in memory-only mode, because no file can be written. It then keeps only the latest bytes,
+    /// and may have discarded the beginning of the blob.
     pub fn is_unbacked(&self) -> bool {
         self.state.lock().unbacked
     }
 
-    /// Waits until an unbacked spool has room for one more piece. If no reader advances for `timeout`, the readers
-    /// that are behind are detached. So is a reader that has cost that much waiting time in total, if other readers
-    /// keep up.
+    /// If no file can be written, waits until the readers have advanced enough for one more piece to fit in memory. If
+    /// no reader advances for `timeout`, the readers that are behind are detached. A reader is also detached if the
+    /// writer has waited `timeout` for it in total while other readers keep up.
     ///
     /// # Errors
-    /// [`SpoolError::Unread`] if there is no reader, and none can attach any more or does so within `timeout`.
+    /// [`SpoolError::Unread`] if there is no reader, and either the first bytes are already discarded or no reader
+    /// attaches within `timeout`.
     pub async fn room(&self, timeout: Duration) -> Result<(), SpoolError> {
         loop {
             let mut moved = std::pin::pin!(self.room.notified());
@@ -257,13 +267,15 @@ impl Spool {
         }
     }
 
-    /// Whether the spool has more than the minimum of memory. If not, the writer uses small batches.
+    /// Whether this download has got its normal share of the memory budget. If not, the writer hashes and writes in
+    /// small batches.
     pub fn is_roomy(&self) -> bool {
         let state = self.state.lock();
         !state.outgrown || state.memory_bytes >= KEPT_BYTES
     }
 
-    /// Reserves memory from the budget as the spool grows. Returns whether the spool may stay in memory.
+    /// Reserves memory from the shared budget for the bytes buffered so far. Returns false if they no longer fit in
+    /// memory and must go to a file.
     fn reserve(&self, state: &mut SpoolState) -> bool {
         if state.len > limits::SPOOL_MEMORY_PER_DOWNLOAD {
             return false;
@@ -281,7 +293,8 @@ impl Spool {
     }
 }
 
-/// A reader of a spool. An unbacked spool keeps the bytes that its readers have not read yet.
+/// Reads the buffer of a running download. If no file can be written, the buffer keeps bytes in memory until all
+/// readers have read them.
 #[derive(Debug)]
 pub struct SpoolReader {
     spool: Arc<Spool>,
@@ -289,7 +302,8 @@ pub struct SpoolReader {
 }
 
 impl SpoolReader {
-    /// Whether the writer waits for this reader, because no file has the bytes.
+    /// Whether the download is buffered in memory only, because no file can be written. It then has to wait for slow
+    /// readers.
     pub fn is_unbacked(&self) -> bool {
         self.spool.state.lock().unbacked
     }
@@ -304,7 +318,8 @@ impl SpoolReader {
         self.stand_at(&mut self.spool.state.lock(), offset);
     }
 
-    /// Reads at least one byte from `offset` on, and none from `end` on. Requires `offset < end <= len`.
+    /// Reads a non-empty prefix of the range `offset..end`. The range must not be empty, and its bytes must already
+    /// have arrived.
     pub async fn read(&self, offset: u64, end: u64) -> Result<Bytes, SpoolError> {
         let share = Arc::clone(&self.spool.space.unread).try_acquire_many_owned(READ_BYTES as u32);
         match share {
@@ -312,7 +327,8 @@ impl SpoolReader {
                 let bytes = self.read_at_most(READ_BYTES, offset, end).await?;
                 Ok(Bytes::from_owner(UnreadBytes { bytes, _share: share }))
             }
-            // A copy, because a slice would keep more in memory.
+            // The bytes are copied, because a slice would keep the whole larger piece in memory while the client
+            // stalls.
             Err(_) => Ok(Bytes::copy_from_slice(&self.read_at_most(SMALL_READ_BYTES, offset, end).await?)),
         }
     }
@@ -330,7 +346,8 @@ impl SpoolReader {
             self.stand_at(&mut state, offset);
             (file, end.min(file_end))
         };
-        // Allocated on this thread: allocators cache memory per thread, and hundreds of threads read files.
+        // The buffer is allocated here and not on the blocking thread, because allocators cache memory per thread and
+        // there may be hundreds of blocking threads.
         let mut buffer = vec![0; usize::try_from((end - offset).min(most)).unwrap_or_default()];
         let read = offload(move || {
             file.read(&mut buffer, offset).map_err(failed("reading the spool file"))?;
@@ -341,7 +358,7 @@ impl SpoolReader {
         Ok(bytes)
     }
 
-    /// Updates the position of the reader. A detached reader stays detached.
+    /// Moves this reader to `offset`. Does nothing if the reader was detached for being too slow.
     fn stand_at(&self, state: &mut SpoolState, offset: u64) {
         if let Some(stand) = state.readers.get_mut(&self.id) {
             stand.position = offset;

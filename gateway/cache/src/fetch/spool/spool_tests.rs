@@ -1,5 +1,5 @@
 use super::*;
-use crate::fetch::spool::window::WINDOW_BYTES;
+use crate::fetch::spool::memory_and_slow_readers::WINDOW_BYTES;
 
 fn body(len: usize) -> Vec<u8> {
     (0..len).map(|n| (n * 7 % 251) as u8).collect()
@@ -120,7 +120,9 @@ fn unbacked(folder: &tempfile::TempDir) -> Arc<Spool> {
 
 /// Pushes 200,000 bytes in pieces, as a connection delivers them.
 fn push(spool: &Spool) {
-    body(200_000).chunks(50_000).for_each(|piece| spool.push(Bytes::copy_from_slice(piece)));
+    for piece in body(200_000).chunks(50_000) {
+        spool.push(Bytes::copy_from_slice(piece));
+    }
 }
 
 #[tokio::test]

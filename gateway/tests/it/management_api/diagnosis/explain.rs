@@ -1,9 +1,7 @@
-//! Endpoint X1: explains which upstream would serve an image.
+//! The endpoint that explains which upstream would serve an image.
 
 use std::time::Duration;
 
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry;
 use roadstead_proto::cache::object::EvictObjects;
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::registry::{GroupId, RegionId, UpstreamId};
@@ -11,6 +9,8 @@ use roadstead_proto::configuration::token::{Role, TokenHash};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, PutToken};
 use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry;
 use serde_json::json;
 
 use crate::management_api::{ManagementWorld, v4};
@@ -221,7 +221,6 @@ async fn the_explanation_follows_the_layers_into_the_store_and_out_of_it() {
         region: RegionId::default_region(),
         live_bytes: 0,
         protected: Vec::new(),
-        selected: Vec::new(),
         forget_protected: false,
         divided_bytes: 0,
     };

@@ -1,7 +1,7 @@
 //! What fails at one gateway is shown by all, and by the names of upstreams and groups.
 
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Auth, Config, Credentials, Fault};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Auth, Config, Credentials, Fault};
 use serde_json::{Value, json};
 
 use crate::management_api::{ApiClient, ManagementWorld, v4};

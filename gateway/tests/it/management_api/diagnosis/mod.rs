@@ -1,6 +1,5 @@
 //! Endpoints that explain pulls.
 
-mod activity;
 mod explain;
 mod failures;
 mod why;

@@ -5,13 +5,13 @@ use std::time::Duration;
 use reqwest::Method;
 use roadstead_base::config::Timeouts;
 use roadstead_base::telemetry::Telemetry;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Auth, Config, Credentials, Effect, Fault, Kind};
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::token::{Role, TokenHash};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, PutToken};
 use roadstead_proto::time::Timestamp;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind};
 use serde_json::{Value, json};
 
 use crate::management_api::{ApiClient, ManagementWorld};

@@ -1,10 +1,8 @@
-//! Endpoints AD1 and RU3: the adoption of hardened images, and the trial of a rule.
+//! The endpoints for the adoption of hardened images, and the trial of a rule.
 
 use std::time::Duration;
 
 use reqwest::Method;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Config, Fault, Kind};
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::configuration::upstream::UpstreamSettings;
@@ -12,6 +10,8 @@ use roadstead_proto::day::Day;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Config, Fault, Kind};
 use serde_json::{Value, json};
 
 use crate::management_api::ManagementWorld;

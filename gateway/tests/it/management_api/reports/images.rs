@@ -1,9 +1,9 @@
-//! Endpoints IM1 to IM3: the list of cached images, the tags of one, and its deletion.
+//! The endpoints for the list of cached images, the tags of one, and its deletion.
 
 use std::time::Duration;
 
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::Fault;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::Fault;
 use serde_json::{Value, json};
 
 use crate::management_api::ManagementWorld;

@@ -1,8 +1,8 @@
 //! Every report counts a pull once, whichever requests the client makes for it.
 
 use reqwest::Method;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::index::Index;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::index::Index;
 use serde_json::{Value, json};
 
 use crate::management_api::ManagementWorld;
@@ -25,16 +25,14 @@ impl ManagementWorld {
         }
     }
 
-    /// Waits until all earlier requests are counted: requests are counted in order, and this one fails.
-    async fn activity_after_all_requests(&self) -> Value {
-        self.world.get(&manifest("last", "x")).await;
-        let activity = async || self.admin().get("/api/v1/activity").await.body;
-        eventually("the last request is listed", async || activity().await["latest_pulls"][0]["image"] == "last:x")
-            .await;
-        let failures = activity().await["last_minute"]["failed_pulls"].clone();
-        let traffic = async || self.admin().get("/api/v1/traffic?step=total").await.body;
-        eventually("it is counted", async || traffic().await["periods"][0]["failed_pulls"] == failures).await;
-        activity().await
+    /// Returns the counts once all earlier requests are in them. Requests are counted in order, and a rule refuses this last one.
+    async fn counts_after_all_requests(&self) -> Value {
+        let rules = json!({ "rules": [{ "effect": "deny", "image": "last" }] });
+        assert_eq!(self.admin().patch("/api/v1/upstreams/1", rules).await.status, 200);
+        assert_eq!(self.world.get(&manifest("last", "x")).await.status, 403);
+        let counts = async || self.admin().get("/api/v1/traffic?step=total").await.body["periods"][0].take();
+        eventually("the last request is counted", async || counts().await["refused_pulls"] == 1).await;
+        counts().await
     }
 
     /// The pulls of each tag, after checking that all stored reports agree on their sum.
@@ -70,11 +68,8 @@ async fn a_pull_counts_once_however_a_client_reaches_the_image() {
     ] {
         office.request_manifests(requests).await;
     }
-    let activity = office.activity_after_all_requests().await;
-    assert_eq!(activity["last_minute"], json!({ "pulls": 7, "hits": 5, "failed_pulls": 1, "refused_pulls": 0 }));
-    assert_eq!(activity["upstreams"][0]["pulls"], 2, "the first pull of each tag waited");
-    let latest = activity["latest_pulls"].as_array().unwrap();
-    assert_eq!((latest.len(), &latest[7]["image"]), (8, &json!("a:multi")));
+    let counts = office.counts_after_all_requests().await;
+    assert_eq!(counts["hits"], 5, "the first pull of each tag waited");
     assert_eq!(office.pulls_by_tag(7).await, json!({ "multi": 3, "single": 2, "by digest": 2 }));
     let metrics = office.world.metrics().await;
     assert!(metrics.lines().any(|line| line.starts_with("roadstead_registry_pulls_total") && line.ends_with(" 7")));
@@ -89,7 +84,7 @@ async fn a_pull_counts_once_and_for_its_tag_if_two_gateways_answer_its_requests(
         assert_eq!(office.world.get_url(&second.url(&manifest("a", index.images()[0].digest()))).await.status, 200);
     }
     second.stop().await;
-    office.activity_after_all_requests().await;
+    office.counts_after_all_requests().await;
     assert_eq!(office.pulls_by_tag(2).await, json!({ "multi": 2 }));
 }
 
@@ -103,8 +98,7 @@ async fn signatures_and_warm_ups_are_no_pulls_and_a_missing_signature_is_no_fail
     office.maintainer().post("/api/v1/registries/1/warm_up", json!({ "images": ["a:multi"] })).await;
     let references = ["single", &cosign("sig"), &cosign("att"), referrer.digest()];
     office.request_manifests(&references.map(|reference| (Method::GET, reference))).await;
-    let activity = office.activity_after_all_requests().await;
-    assert_eq!(activity["last_minute"]["failed_pulls"], 1, "only the last request");
+    assert_eq!(office.counts_after_all_requests().await["failed_pulls"], 0);
     assert_eq!(office.pulls_by_tag(1).await, json!({ "single": 1 }));
 }
 
@@ -112,14 +106,14 @@ async fn signatures_and_warm_ups_are_no_pulls_and_a_missing_signature_is_no_fail
 async fn a_failed_head_and_the_get_that_repeats_it_are_one_failure() {
     let (office, ..) = with_images().await;
     office.request_manifests(&[(Method::HEAD, "absent"), (Method::GET, "absent"), (Method::GET, "absent")]).await;
-    assert_eq!(office.activity_after_all_requests().await["last_minute"]["failed_pulls"], 2 + 1);
+    assert_eq!(office.counts_after_all_requests().await["failed_pulls"], 2);
 }
 
 #[tokio::test]
 async fn a_client_that_only_checks_a_tag_makes_no_pull_but_is_named_by_the_trial_of_a_rule() {
     let (office, ..) = with_images().await;
     office.request_manifests(&[(Method::HEAD, "single")]).await;
-    office.activity_after_all_requests().await;
+    office.counts_after_all_requests().await;
     assert_eq!(office.pulls_by_tag(0).await, json!({}));
     let trial = office.admin().get("/api/v1/upstreams/1/rules/trial?rule=deny+a:single").await.body;
     assert_eq!(trial["refused"][0]["principal"], "anonymous");

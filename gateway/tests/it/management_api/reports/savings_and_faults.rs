@@ -1,15 +1,15 @@
-//! Endpoints TR1 to TR4: traffic over time, savings, pull limits and refusals by rules.
+//! The endpoints that report traffic over time, savings, pull limits and refusals by rules.
 
 use std::time::Duration;
 
 use reqwest::Method;
 use roadstead_base::config::Redirects;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{self, Fault};
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::Rules;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{self, Fault};
 use serde_json::{Value, json};
 
 use crate::access::rules::deny;
@@ -102,8 +102,11 @@ async fn only_half_hours_in_which_an_upstream_failed_have_faults() {
         assert_eq!(office.world.get(&manifest(&format!("a{number}"), "x")).await.status, 502);
     }
     total_with(office.reader(), "failed_pulls", 21).await;
-    let faults = office.reader().get("/api/v1/traffic?step=half_hour&group_by=upstream&only_faults=true").await.body;
-    let [period] = &faults["periods"].as_array().unwrap()[..] else { panic!("{faults}") };
+    let faults = office.reader().get("/api/v1/traffic?step=half_hour&group_by=upstream").await.body;
+    let periods = faults["periods"].as_array().unwrap().iter();
+    let [period] = periods.filter(|period| period["upstream_faults"] != 0).collect::<Vec<_>>()[..] else {
+        panic!("{faults}")
+    };
     assert_eq!(period["upstream_id"], 1);
     assert!(period["upstream_faults"].as_u64() > Some(0) && period["paused_requests"].as_u64() > Some(0), "{period}");
 }

@@ -1,18 +1,18 @@
-//! Endpoints ST1 to ST4: the space that stored images take, what can be deleted, and what is damaged.
+//! The endpoints that report the space that stored images take, what can be deleted, and what is damaged.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use reqwest::Method;
-use roadstead_loadtest::image::Image;
-use roadstead_loadtest::registry::{Fault, Kind};
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
 use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Fault, Kind};
 use serde_json::{Value, json};
 
 use crate::management_api::{ManagementWorld, v4};
@@ -62,23 +62,6 @@ async fn the_last_use_by_another_group_stays_unknown() {
     eventually("the other group's use is recorded", is_recorded).await;
     assert_ne!(used("rst_other_reader").await["last_used_at"], before["last_used_at"]);
     assert_eq!(used("rst_reader").await, before);
-}
-
-#[tokio::test]
-async fn unused_images_are_listed_and_not_deleted() {
-    let office = ManagementWorld::open().await;
-    let image = Image::builder(1).layers(&[300_000]).build();
-    office.world.upstream().push("app", "1", &image);
-    pull(&office.world, "app", &image).await;
-    let used = async || office.admin().get("/api/v1/storage").await.body["used_bytes"].as_u64().unwrap();
-    eventually("the image is recorded", async || used().await > 300_000).await;
-    office.world.clock.advance(Duration::from_secs(40 * 24 * 3600));
-    // The gateway accepts tokens again once it has heard from the metadata.
-    eventually("tokens are accepted", async || office.admin().get("/api/v1/whoami").await.status == 200).await;
-    let unused = office.reader().get("/api/v1/storage/unused").await.body;
-    let expected = json!([{ "upstream_id": 1, "image": "app", "bytes": used().await }]);
-    assert_eq!((&unused["images"], &unused["days"]), (&expected, &json!(30)));
-    assert!(used().await > 300_000, "the image is still stored");
 }
 
 #[tokio::test]

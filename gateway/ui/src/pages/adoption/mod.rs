@@ -1,4 +1,4 @@
-//! How many pulls use hardened images, and which teams and images are left.
+//! The adoption page: how many pulls use hardened images, and which teams and images could still switch to them.
 
 mod team;
 mod trend;
@@ -14,7 +14,7 @@ use roadstead_api::{
 };
 
 use super::rule_form;
-use crate::components::{Bar, Chart, Excerpt, ImageName, Sign, State, Unavailable};
+use crate::components::{Bar, Chart, ImageName, Pager, Sign, State, Unavailable};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::{self, counted, percent};
@@ -22,7 +22,7 @@ use crate::visit::Visit;
 
 const PATH: &str = "/ui/adoption";
 const TEAM_PATH: &str = "/ui/adoption/team";
-/// What the headline and the tables can cover, in weeks.
+/// The periods that the visitor can choose, in weeks.
 const PERIODS: [u64; 4] = [1, 4, 13, 26];
 const WEEKS_DEFAULT: u64 = 4;
 const TREND_WEEKS: u64 = 26;
@@ -41,13 +41,13 @@ struct AdoptionPage<'a> {
     gaps: Vec<State>,
     adoption: &'a Adoption,
     trend: Result<Option<Chart>>,
-    teams: Excerpt,
-    images: Excerpt,
-    /// Empty unless the report covers several groups.
+    teams: Pager,
+    images: Pager,
+    /// The groups, for showing their names. Empty unless the report covers several groups.
     groups: Vec<Group>,
-    /// Empty unless the images were pulled through several.
+    /// The registries, for showing their names. Empty unless the images were pulled through several registries.
     registries: Vec<FullRegistry>,
-    /// The upstreams of the visitor's group, or all for an admin.
+    /// The upstreams of the visitor's group. For an admin, the upstreams of all groups.
     upstreams: &'a [FullUpstream],
 }
 
@@ -59,12 +59,12 @@ fn chosen_weeks(visit: &Visit) -> u64 {
     visit.query.parsed("weeks").filter(|weeks| PERIODS.contains(weeks)).unwrap_or(WEEKS_DEFAULT)
 }
 
-/// Follows "in the last".
+/// The text that completes "in the last …": `7 days` or `4 weeks`.
 fn period(weeks: u64) -> String {
     if weeks == 1 { "7 days".to_owned() } else { format!("{weeks} weeks") }
 }
 
-/// The label of each period, the address of this page for it, and whether it is the chosen one.
+/// The links that select the period of the report. Each has a label, a URL, and whether it is the current choice.
 fn periods(visit: &Visit) -> [(String, String, bool); 4] {
     let link = |weeks| visit.query.clone().with("weeks", weeks).link(visit.uri.path());
     PERIODS.map(|weeks| (period(weeks), link(weeks), weeks == chosen_weeks(visit)))
@@ -97,8 +97,8 @@ async fn show(visit: Visit) -> Result {
         gaps: gaps(&adoption),
         adoption: &adoption,
         trend,
-        teams: Excerpt::first(8, PATH, &visit.query, "teams", adoption.teams.len()),
-        images: Excerpt::first(5, PATH, &visit.query, "images", adoption.images.len()),
+        teams: Pager::first(8, PATH, &visit.query, "teams", adoption.teams.len()),
+        images: Pager::first(5, PATH, &visit.query, "images", adoption.images.len()),
         groups,
         registries,
         upstreams: &upstreams,
@@ -123,7 +123,7 @@ impl AdoptionPage<'_> {
             .link(TEAM_PATH)
     }
 
-    /// What rules do to an image, and for how many of its teams.
+    /// Describes the rules that apply to an image, such as "refused for 2 teams". `None` if no rule applies.
     fn rules_of(&self, image: &ReplaceableImage) -> Option<String> {
         let mut teams = BTreeMap::<String, BTreeSet<&str>>::new();
         for (rule, team) in image.principals.iter().filter_map(|one| Some((one.rule.as_ref()?, &one.team))) {
@@ -155,33 +155,36 @@ fn shares(counts: &AdoptionCounts) -> Bar {
     Bar::of_total(counts.pulls, &[(counts.hardened_pulls, "f-accent"), (counts.replaceable_pulls, "f-warn-soft")])
 }
 
-/// Pulls by digest have no tag.
-fn tagged(image: &str, tag: Option<&String>) -> ImageName {
-    ImageName::new(tag.map_or_else(|| image.to_owned(), |tag| format!("{image}:{tag}")))
+/// `image:tag`, or only `image` for a pull by digest.
+fn tagged(image: &ReplaceableImage) -> String {
+    image.tag.as_ref().map_or_else(|| image.image.clone(), |tag| format!("{}:{tag}", image.image))
 }
 
 /// Links to the image in the registry that it was requested from.
 fn requested(image: &ReplaceableImage) -> ImageName {
-    tagged(&image.image, image.tag.as_ref()).linked(Some(image.registry_id))
+    ImageName::new(tagged(image)).linked(Some(image.registry_id))
 }
 
-/// With its host where the name alone would get another image, such as the one that it replaces.
+/// The name of the hardened replacement. It includes the host if a pull without the host could get another image, such
+/// as the one that is being replaced.
 fn counterpart_name(image: &ReplaceableImage) -> String {
     let Counterpart { image: repository, tag, .. } = &image.counterpart;
     image.replacement.clone().unwrap_or_else(|| format!("{repository}:{tag}"))
 }
 
-/// The address of the form for a rule about an image, and for one team or all.
+/// The URL of the form for a new rule about `image`, prefilled for `team`. An empty `team` means all teams.
 fn new_rule(image: &ReplaceableImage, team: &str) -> String {
-    let name = image.tag.as_ref().map_or_else(|| image.image.clone(), |tag| format!("{}:{tag}", image.image));
     let instead = counterpart_name(image);
-    let values =
-        Fields::default().with("effect", "warn").with("image", name).with("instead", instead).with("teams", team);
+    let values = Fields::default()
+        .with("effect", "warn")
+        .with("image", tagged(image))
+        .with("instead", instead)
+        .with("teams", team);
     let lacks = image.replacement.is_none().then_some(image.counterpart.upstream_id.to_string());
     rule_form::address(image.registry_id, &values.with("lacks", lacks.unwrap_or_default()))
 }
 
-/// Such as "replaced from 15 January".
+/// Describes the effect of a rule on an image and when it begins, such as "replaced from 15 January".
 fn rule_text(visit: &Visit, rule: &AppliedRule) -> String {
     let what = match rule.effect {
         Effect::Deny => "refused",
@@ -224,7 +227,7 @@ fn headline(adoption: &Adoption, weeks: u64) -> (String, String) {
     (headline, detail)
 }
 
-/// Why the numbers may be too low.
+/// Warnings that explain why the numbers of the report may be too low.
 fn gaps(adoption: &Adoption) -> Vec<State> {
     let mut gaps = Vec::new();
     if adoption.failed_images > 0 {
@@ -248,13 +251,13 @@ fn gaps(adoption: &Adoption) -> Vec<State> {
 
 #[cfg(test)]
 mod tests {
-    use roadstead_api::{HardenedUpstream, Time};
+    use roadstead_api::HardenedUpstream;
 
     use super::*;
 
     #[test]
     fn the_headline_has_both_shares_and_no_zero() {
-        let hardened = HardenedUpstream { id: 1, name: "dhi".to_owned(), created_at: Time::default() };
+        let hardened = HardenedUpstream { id: 1, name: "dhi".to_owned() };
         for (upstreams, pulls, hardened_pulls, replaceable_pulls, expected) in [
             (0, 100, 0, 0, "No upstream of your registries is marked as hardened."),
             (1, 0, 0, 0, "Nothing was pulled in the last 4 weeks."),

@@ -1,17 +1,18 @@
-//! What one team has to replace: a page to send to it.
+//! The page that lists the images which one team should replace with hardened ones. Its link is meant to be sent to
+//! that team.
 
 use askama::Template;
 use roadstead_api::{Adoption, AppliedRule, Effect, FullRegistry, PrincipalPulls, ReplaceableImage, Time, UsageFormat};
 
 use super::{TEAM_PATH, chosen_weeks, gaps, new_rule, period, periods, report, requested, rule_text, upstream_of};
-use crate::components::{Excerpt, ImageName, State};
+use crate::components::{ImageName, Pager, State};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::{self, counted, percent, timestamp};
 use crate::pages::audit;
 use crate::visit::Visit;
 
-/// Projects that a row names.
+/// Maximum number of projects that are named in one row.
 const PROJECTS_MAX: usize = 5;
 
 #[derive(Template)]
@@ -25,18 +26,19 @@ struct TeamPage<'a> {
     detail: String,
     gaps: Vec<State>,
     replacements: Vec<Replacement<'a>>,
-    rows: Excerpt,
+    rows: Pager,
     registries: Vec<FullRegistry>,
 }
 
-/// An image to replace, with the requests of this team only.
+/// A table row for an image that the team should replace with a hardened one. It counts only this team's pulls.
 struct Replacement<'a> {
     image: &'a ReplaceableImage,
     projects: String,
     pulls: u64,
     refused: u64,
     last: &'a Time,
-    /// The most urgent one. A rule that replaces the image counts only if it does so for all projects.
+    /// The most urgent rule that applies to the team's pulls. A rule that already replaces the image is chosen only if
+    /// it does so for all of the team's projects.
     rule: Option<&'a AppliedRule>,
 }
 
@@ -49,7 +51,9 @@ impl<'a> Replacement<'a> {
             .take(PROJECTS_MAX)
             .map(|one| format::account(one.principal.trim_start_matches("job:")))
             .collect();
-        projects.extend((own.len() > PROJECTS_MAX).then(|| format!("and {} more", own.len() - PROJECTS_MAX)));
+        if own.len() > PROJECTS_MAX {
+            projects.push(format!("and {} more", own.len() - PROJECTS_MAX));
+        }
         let rules = || own.iter().filter_map(|one| one.rule.as_ref());
         let open = rules().filter(|rule| !replaces_now(rule));
         let urgent = open.min_by_key(|rule| (rule.effect == Effect::Warn, rule.from.as_ref().map(timestamp)));
@@ -82,8 +86,8 @@ pub async fn show(visit: Visit) -> Result {
     replacements.sort_by_key(|one| (one.is_done(), std::cmp::Reverse(one.pulls + one.refused)));
     let dates =
         replacements.iter().filter_map(|one| one.rule.filter(|rule| rule.effect != Effect::Warn)?.from.as_ref());
-    let (dated, first_date) =
-        (dates.clone().count() as u64, dates.min_by_key(|at| timestamp(at)).map(|at| visit.clock.text(at)));
+    let dated = dates.clone().count() as u64;
+    let first_date = dates.min_by_key(|at| timestamp(at)).map(|at| visit.clock.text(at));
     let team = adoption.teams.iter().find(|team| team.group_id == group && team.name == name);
     let subject = name
         .strip_prefix("token:")
@@ -117,7 +121,7 @@ pub async fn show(visit: Visit) -> Result {
         headline,
         detail,
         gaps: gaps(&adoption),
-        rows: Excerpt::first(Excerpt::ROWS, TEAM_PATH, &visit.query, "images", replacements.len()),
+        rows: Pager::first(Pager::ROWS, TEAM_PATH, &visit.query, "images", replacements.len()),
         replacements,
         registries,
     };
@@ -134,16 +138,17 @@ impl TeamPage<'_> {
         query.with("days", self.weeks * 7).link("/ui/audit")
     }
 
-    /// A registry that has the upstream of the counterpart, preferably the one that the team uses.
+    /// Finds a registry through which the hardened replacement of `image` can be pulled. The registry that the team
+    /// already uses is preferred.
     fn registry_of_counterpart(&self, image: &ReplaceableImage) -> Option<&FullRegistry> {
         let has_it = |registry: &&FullRegistry| {
-            registry.common.group_id == image.group_id
-                && registry.registry_upstreams.iter().any(|link| link.upstream_id == image.counterpart.upstream_id)
+            registry.common.group_id == image.group_id && registry.link_to(image.counterpart.upstream_id).is_some()
         };
         self.registries.iter().filter(has_it).min_by_key(|registry| registry.common.id != image.registry_id)
     }
 
-    /// The image that a rule names, or else the counterpart.
+    /// The image that the team should use: the one that a rule recommends, or else the hardened counterpart that the
+    /// report has found.
     fn counterpart(&self, row: &Replacement<'_>) -> ImageName {
         let image = row.image;
         if let Some(instead) =
@@ -161,7 +166,8 @@ impl TeamPage<'_> {
         instead.is_some_and(|instead| *instead != usual && Some(instead) != row.image.replacement.as_ref())
     }
 
-    /// The prefix of the counterpart, if the registry that the team uses does not have it.
+    /// The path prefix of another registry that serves the hardened image. `None` if the team's own registry serves it,
+    /// or if no registry does.
     fn other_prefix(&self, image: &ReplaceableImage) -> Option<&str> {
         let other = self.registry_of_counterpart(image).filter(|registry| registry.common.id != image.registry_id)?;
         Some(&other.pull_prefix)

@@ -1,4 +1,4 @@
-//! The chart of the shares by week.
+//! The chart of the weekly share of pulls that use hardened images.
 
 use chrono::NaiveDate;
 use roadstead_api::{Adoption, AdoptionCounts, AdoptionWeek};
@@ -6,10 +6,11 @@ use roadstead_api::{Adoption, AdoptionCounts, AdoptionWeek};
 use crate::components::{Chart, Series};
 use crate::format::{percent, share};
 
-/// With more weeks than this, the axis shows months.
+/// If the chart has more weeks than this, its time axis is labelled with months instead of dates.
 const DATED_WEEKS_MAX: usize = 10;
 
-/// `None` until two weeks have pulls. A week without pulls has no shares, and is left out.
+/// Returns `None` unless at least two weeks have pulls. Weeks without pulls are left out, because they have no
+/// percentages.
 pub fn chart(adoption: &Adoption) -> Option<Chart> {
     let weeks: Vec<&AdoptionWeek> = adoption.weeks.iter().filter(|week| week.counts.pulls > 0).collect();
     let [first, .., last] = weeks[..] else { return None };
@@ -40,7 +41,7 @@ pub fn chart(adoption: &Adoption) -> Option<Chart> {
     })
 }
 
-/// The weeks of the report are days in UTC, so the zone of the browser does not apply.
+/// Formats a date of the adoption report. These dates are in UTC, and are not converted to the browser's time zone.
 fn day(date: &str, pattern: &str) -> String {
     date.parse::<NaiveDate>().map_or_else(|_| date.to_owned(), |date| date.format(pattern).to_string())
 }

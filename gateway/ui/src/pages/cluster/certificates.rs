@@ -11,14 +11,14 @@ use crate::visit::Visit;
 const ROWS_MAX: usize = 50;
 
 pub struct Certificate {
-    /// Completes "the certificate for …".
+    /// What the certificate is used for, such as a host name. The text follows the words "the certificate for".
     pub purpose: String,
     pub ends: String,
     pub days_left: i64,
 }
 
 impl Certificate {
-    /// `None` if it needs no attention yet.
+    /// The status mark of a certificate that has expired or expires soon. `None` for any other certificate.
     pub fn state(&self) -> Option<State> {
         match self.days_left {
             ..0 => Some(State::new(Sign::Bad, "expired")),
@@ -27,7 +27,7 @@ impl Certificate {
         }
     }
 
-    /// The same as a sentence.
+    /// A sentence that warns of a certificate that has expired or expires soon. `None` for any other certificate.
     pub fn warning(&self) -> Option<String> {
         let state = match self.days_left {
             ..0 => "has expired".to_owned(),
@@ -39,7 +39,7 @@ impl Certificate {
     }
 }
 
-/// The next to end first.
+/// Reads the certificates, ordered by expiry with the earliest first.
 pub async fn read(visit: &Visit, cluster: Option<&Cluster>) -> Result<Vec<Certificate>> {
     let row = |purpose: String, end: &Time| Certificate {
         purpose,
@@ -59,7 +59,7 @@ pub async fn read(visit: &Visit, cluster: Option<&Cluster>) -> Result<Vec<Certif
     Ok(rows)
 }
 
-/// The API names a certificate by its setting.
+/// Describes what a certificate is for. The API identifies it only by the name of its setting.
 fn purpose(setting: &str, host: &str) -> String {
     match setting {
         "server" => host.to_owned(),

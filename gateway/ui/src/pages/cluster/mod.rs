@@ -1,4 +1,4 @@
-//! The regions, gateways and nodes of the cluster, its certificates, and what takes its space.
+//! The cluster page. It shows the regions, gateways and metadata nodes, the certificates, and the storage use.
 
 mod certificates;
 mod space;
@@ -9,7 +9,7 @@ use axum::Router;
 use axum::response::{Html, IntoResponse as _};
 use axum::routing::get;
 use roadstead_api::{Cluster, ClusterGateway, Region, v1};
-use roadstead_proto::time::Timestamp;
+use roadstead_proto::time::{DAY, Timestamp};
 
 use self::certificates::Certificate;
 use self::space::Space;
@@ -17,7 +17,7 @@ pub(super) use self::summary::{ClusterProblem, summary};
 use self::summary::{LAG_MAX, newest_version, spare_voters};
 use crate::components::{Sign, State, Unavailable};
 use crate::error::Result;
-use crate::format::{self, DAY, counted};
+use crate::format::{self, counted};
 use crate::visit::Visit;
 
 pub fn routes() -> Router {
@@ -31,12 +31,12 @@ pub fn routes() -> Router {
 struct Page {
     headline: String,
     details: String,
-    /// Those that the headline leaves out.
+    /// The cluster's problems, except the worst one, which the page shows as its headline.
     problems: Vec<ClusterProblem>,
-    /// `None` unless the visitor is an admin.
+    /// The state of the gateways and metadata nodes. `None` unless the visitor is an admin.
     cluster: Option<Cluster>,
     certificates: Result<Vec<Certificate>>,
-    /// `None` if the browser is to load it.
+    /// The section on storage use. `None` if the browser loads it with a separate request.
     space: Option<Space>,
 }
 
@@ -73,7 +73,7 @@ fn headline(cluster: Option<&Cluster>, next_to_end: Option<&Certificate>, now: T
     }
 }
 
-/// Empty if the voters are unknown.
+/// A sentence on which failures the cluster tolerates. Empty if the number of working raft voters is unknown.
 fn what_may_fail(cluster: &Cluster) -> &'static str {
     match (spare_voters(cluster), region_without_spare(cluster)) {
         (None, _) => "",
@@ -106,7 +106,7 @@ fn redundancy(cluster: &Cluster) -> String {
     }
 }
 
-/// Empty before the first eviction.
+/// A sentence on how long unused images stay in the cache. Empty if nothing has been evicted yet.
 fn retention(cluster: &Cluster, now: Timestamp) -> String {
     let evictions = cluster.regions.iter().filter_map(|region| region.evicted_until.as_ref());
     match evictions.map(|until| now.since(format::timestamp(until)).as_secs() / DAY.as_secs()).min() {
@@ -120,7 +120,7 @@ fn gateways_of<'a>(cluster: &'a Cluster, region: &Region) -> Vec<&'a ClusterGate
     cluster.gateways.iter().filter(|gateway| gateway.region == region.name).collect()
 }
 
-/// A store against its limit. Shares are in per cent.
+/// The texts for the gauge that compares a store's usage with its limit. Shares are in per cent.
 struct Gauge {
     used_share: String,
     eviction_share: String,

@@ -1,4 +1,5 @@
-//! The space that the images of each upstream take. The API reads all stored objects for it, so the page loads this part later.
+//! The section of the cluster page that shows the storage use of each upstream. The API has to go through all stored
+//! objects to compute it, so the browser loads this section with a separate request.
 
 use askama::Template;
 use roadstead_api::{StorageGrouping, StorageQuery, v1};
@@ -16,14 +17,14 @@ pub struct Space {
     usage: Result<Usage>,
 }
 
-impl askama::filters::HtmlSafe for Space {}
+html_safe!(Space);
 
 struct Usage {
     rows: Vec<Row>,
-    /// The upstreams that have no row.
+    /// The number of upstreams that did not fit in the table.
     further: u64,
     is_complete: bool,
-    /// Whether the visitor's group uses upstreams of other groups, which are not counted.
+    /// Whether the visitor's group uses upstreams of other groups. Their images are not included in the sizes shown.
     has_shared: bool,
 }
 

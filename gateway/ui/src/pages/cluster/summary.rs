@@ -1,25 +1,26 @@
-//! The state of the cluster in words, for its page and for the overview. Pure.
+//! Describes the state of the cluster in sentences, for the cluster page and the overview page. Does no I/O.
 
 use roadstead_api::Cluster;
 
 use crate::components::Sign;
 use crate::format::{self, count, counted};
 
-/// A node that is further behind does not just lag by the changes that are on their way.
+/// A metadata node whose raft log is more than this many changes behind is reported as a problem. A smaller lag is
+/// normal while changes are being replicated.
 pub const LAG_MAX: u64 = 1000;
 
 pub struct ClusterSummary {
-    /// Such as "5 gateways and 4 nodes answer", without a full stop.
+    /// The cluster's state in one sentence, such as "5 gateways and 4 nodes answer", without a full stop.
     pub sentence: String,
-    /// The worst first.
+    /// The cluster's problems, the most severe first.
     pub problems: Vec<ClusterProblem>,
 }
 
 pub struct ClusterProblem {
     pub sign: Sign,
-    /// One sentence that can be a headline.
+    /// States the problem in one sentence, which a page may use as its headline.
     pub fact: String,
-    /// What follows from it, and what to do.
+    /// The effect of the problem, and what the operator should do.
     pub consequence: String,
 }
 
@@ -30,7 +31,8 @@ impl ClusterProblem {
 }
 
 pub fn summary(cluster: &Cluster) -> ClusterSummary {
-    // The gateway that answers is missing until its first report.
+    // At least one gateway is counted, because the gateway that serves this page is not listed until it has sent its
+    // first status report.
     let gateways = counted(cluster.gateways.len().max(1) as u64, "gateway");
     let nodes = cluster.nodes.iter().filter(|node| node.error.is_none()).count() as u64;
     let sentence = match cluster.nodes.len() {
@@ -44,7 +46,8 @@ pub fn summary(cluster: &Cluster) -> ClusterSummary {
     ClusterSummary { sentence, problems: problems.into_iter().flatten().collect() }
 }
 
-/// How many more voters may fail before changes are refused. `None` without a leader, or if the voters are unknown.
+/// How many more raft voters may fail before the cluster loses its quorum. `None` if there is no leader, or if the
+/// voters are unknown.
 pub fn spare_voters(cluster: &Cluster) -> Option<usize> {
     let voters = || cluster.nodes.iter().filter(|node| node.is_voter == Some(true));
     let working = voters().filter(|node| node.error.is_none() && node.problem.is_none()).count();

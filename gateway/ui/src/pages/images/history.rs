@@ -1,9 +1,10 @@
-//! The digests that a tag has pointed to, with the buttons that pin and release them.
+//! The history of a tag: the digests that it has pointed to. Buttons pin the tag to a digest, or release a new digest
+//! that a rule still withholds from clients.
 
 use askama::Template;
 use roadstead_api::{Effect, Explanation, FullRegistry, Rule, TagDigest};
 
-use crate::components::Excerpt;
+use crate::components::Pager;
 use crate::fields::Fields;
 use crate::format::short_id;
 use crate::pages::rule_form;
@@ -14,20 +15,20 @@ use crate::visit::Visit;
 pub struct History<'a> {
     visit: &'a Visit,
     registry: u64,
-    /// The image of the page.
+    /// The name of the image whose page shows this history. The history's forms redirect to that page after a change.
     page: &'a str,
     explained: &'a Explanation,
-    rows: Excerpt,
+    rows: Pager,
     may_change: bool,
 }
 
-impl askama::filters::HtmlSafe for History<'_> {}
+html_safe!(History<'_>);
 
 impl<'a> History<'a> {
-    /// `None` for a digest, and for a tag that has not been pulled.
+    /// The history of the page's tag. `None` if the page is for a digest, or if the tag has never been pulled.
     pub fn of(visit: &'a Visit, registry: &FullRegistry, page: &'a str, explained: &'a Explanation) -> Option<Self> {
         let count = explained.by_rules.history.len();
-        let rows = Excerpt::first(5, visit.uri.path(), &visit.query, "history", count);
+        let rows = Pager::first(5, visit.uri.path(), &visit.query, "history", count);
         let may_change = visit.may_change(registry.common.group_id);
         (count > 0).then_some(Self { visit, registry: registry.common.id, page, explained, rows, may_change })
     }
@@ -44,7 +45,8 @@ impl<'a> History<'a> {
         self.rule().filter(|rule| rule.effect == Effect::Pin)
     }
 
-    /// The label of the action for a digest, and the address of its form.
+    /// The button next to a digest in the tag's history, such as "Pin": its label, and the URL of the form that it
+    /// opens.
     fn action(&self, seen: &TagDigest) -> Option<(&'static str, String)> {
         let Explanation { repository, reference, .. } = self.explained;
         let (label, effect, image) = match seen.held_until {

@@ -1,4 +1,4 @@
-//! One image: whether it can be pulled, and what a pull would get.
+//! The page of one image. It shows whether the image can be pulled, and what a pull would get.
 
 use askama::Template;
 use axum::extract::Path;
@@ -8,24 +8,27 @@ use roadstead_api::{
 };
 use roadstead_proto::configuration::rule::{ImageRules, RegistryRules};
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
+use roadstead_proto::image::reference::with_reference;
 
 use super::forecast::{self, Reason};
 use super::history::History;
-use super::{SharedImages, split_reference, with_reference};
-use crate::components::{Bar, Command, Excerpt, ImageName, Sign, State, Unavailable};
+use super::{SharedImages, split_reference};
+use crate::components::{Bar, Command, ImageName, Pager, Sign, State, Unavailable};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format::{count, counted, short_id, timestamp};
 use crate::pages::audit;
 use crate::visit::Visit;
 
-/// Teams with a row of their own.
+/// Maximum number of rows in the table of teams that pull the image. Further teams are summed up in one row.
 const TEAMS_MAX: usize = 8;
-/// Tags that are shown at first, with platforms and sizes. Each costs a call of the API, so the list of all tags has neither.
+/// The number of tags that are shown at first, with platforms and sizes. Those details cost one API call per tag, so
+/// the full list of tags omits them.
 const TAGS_SHOWN: usize = 8;
-/// Registries that the page links to.
+/// Maximum number of registries for which an image's page offers a link to the same image.
 const REGISTRIES_MAX: usize = 7;
-/// The value of each tab, its label, and the text before the name of the image.
+/// The tabs that show how to pull the image with each client: an identifier, a label, and the text that precedes the
+/// image name.
 const CLIENTS: [(&str, &str, &str); 4] = [
     ("docker", "docker", "docker pull"),
     ("podman", "podman", "podman pull"),
@@ -37,20 +40,20 @@ const CLIENTS: [(&str, &str, &str); 4] = [
 #[template(path = "images/image.html")]
 struct ImagePage<'a> {
     visit: &'a Visit,
-    /// With its tag or digest.
+    /// The name of the image, with its tag or digest.
     name: &'a str,
     registry: &'a FullRegistry,
-    /// The registries of the same group.
+    /// All registries of the group that owns the shown registry.
     registries: Vec<&'a FullRegistry>,
     explained: &'a Explanation,
     headline: (String, String),
     reasons: Vec<Reason>,
     history: Option<History<'a>>,
     details: &'a ImageDetails,
-    /// The size and the platforms of the first tags.
+    /// The size and the platforms, as text, for each of the first tags in the page's list of tags.
     contents: Vec<Option<(String, String)>>,
     shared: SharedImages<'a>,
-    /// Why `details` is empty.
+    /// The error from reading the image's `details` from the API, if that failed. `details` is then empty.
     failure: Option<PageError>,
 }
 
@@ -74,7 +77,8 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
     let (mut details, mut failure) = details_of(repository).await;
     let mut shared = SharedImages::read(&visit, repository.rsplit('/').next().unwrap_or(repository)).await?;
     shared.rows.retain(|row| row.usage.registry_id == Some(id));
-    // Logs and reports link to a repository without its host.
+    // Links from logs and reports omit the host of a repository, so the name by which clients pull it is looked up
+    // here.
     let own_names = details.stored.iter().map(|stored| stored.pulled_as.as_str());
     let shared_rows = shared.rows.iter().filter(|row| row.usage.image.as_deref() == Some(repository));
     let names = own_names.chain(shared_rows.map(|row| split_reference(&row.name).0));
@@ -94,7 +98,8 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
     if explained.repository != repository && explained.by_rules.replaces.is_none() {
         (details, failure) = details_of(&explained.repository).await;
     }
-    // Another host may have a repository of the same name.
+    // Stored copies and tags are shown only for upstreams that a pull of this name can reach. An upstream that mirrors
+    // another host may have an unrelated repository with the same name.
     let is_asked =
         |id| explained.by_rules.replaces.is_some() || explained.upstreams.iter().any(|upstream| upstream.id == id);
     details.stored.retain(|stored| is_asked(stored.upstream_id));
@@ -116,7 +121,7 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
         registry,
         registries: of_group.collect(),
         explained: &explained,
-        headline: forecast::headline(&explained, &visit.clock),
+        headline: roadstead_api::forecast::headline(&explained, &|at| forecast::near_time(&visit.clock, at)),
         reasons: forecast::reasons(&explained, &visit.clock),
         history: History::of(&visit, registry, &name, &explained),
         details: &details,
@@ -129,13 +134,14 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
 
 /// The size and the platforms of a tag. `None` if its layers are not stored, or if rules deny the repository.
 async fn content(visit: &Visit, registry_id: u64, repository: &str, tag: &ImageTag) -> Option<(String, String)> {
-    // The query names the digest, because a pin or a cooldown selects another image for the tag.
+    // The query names the digest and not the tag, because a rule, such as a pin, may map the tag to a different image.
     let query = ExplanationQuery { registry_id, image: with_reference(repository, &tag.digest), team: None };
     let explained = visit.api.call(v1::EXPLAIN.fields(&query)).await.ok()?;
-    forecast::size_and_platforms(&explained)
+    forecast::size_and_platforms(&explained).map(|(size, platforms)| (size.replace(' ', "\u{a0}"), platforms))
 }
 
-/// The registry in the address, else one that has cached the image, else the first one.
+/// Chooses the registry for which the image is shown: the one in the URL's query, or else one that has cached the
+/// image, or else the first one.
 async fn choose_registry<'a>(
     visit: &Visit,
     registries: &'a [FullRegistry],
@@ -151,12 +157,13 @@ async fn choose_registry<'a>(
 }
 
 impl ImagePage<'_> {
-    /// With its host, if the name has one.
+    /// The page's image name without its tag or digest. It includes the host, if the name has one.
     fn repository(&self) -> &str {
         split_reference(self.name).0
     }
 
-    /// The repository whose tags and pulls are shown. It is not the one that replaces it.
+    /// The repository whose tags and pulls are shown. If a rule replaces the image, this is the requested repository
+    /// and not the replacement.
     fn own_repository(&self) -> &str {
         self.explained.by_rules.replaces.as_deref().map_or(&self.explained.repository, |name| split_reference(name).0)
     }
@@ -204,7 +211,8 @@ impl ImagePage<'_> {
             && self.explained.answered_by.is_none_or(|id| id == tag.upstream_id)
     }
 
-    /// The rules that refuse or replace this image for some teams. The headline describes only the visitor's own pull.
+    /// The rules that refuse or replace this image for some teams. They are listed separately, because the page's
+    /// headline describes only what the visitor's own pull would get.
     fn team_rules(&self) -> Vec<String> {
         let Ok(repository) = self.own_repository().parse::<RepositoryName>() else { return Vec::new() };
         let tag = split_reference(self.name).1.and_then(|text| text.parse::<Tag>().ok());
@@ -217,7 +225,8 @@ impl ImagePage<'_> {
         self.registry.rules.iter().filter_map(text_if_matching).collect()
     }
 
-    /// The digest that pulls of a tag get. A pin or a cooldown may select another one than that of the upstream.
+    /// The digest that a pull of `tag` gets. It differs from the upstream's digest if a rule pins the tag or delays its
+    /// updates.
     fn served_digest<'b>(&'b self, tag: &'b ImageTag) -> &'b str {
         self.explained.digest.as_deref().filter(|_| self.is_shown(tag)).unwrap_or(&tag.digest)
     }
@@ -235,11 +244,12 @@ impl ImagePage<'_> {
         self.contents.get(*row)?.as_ref()
     }
 
-    fn pager(&self) -> Excerpt {
-        Excerpt::first(TAGS_SHOWN, self.visit.uri.path(), &self.visit.query, "tags", self.details.tags.len())
+    fn pager(&self) -> Pager {
+        Pager::first(TAGS_SHOWN, self.visit.uri.path(), &self.visit.query, "tags", self.details.tags.len())
     }
 
-    /// A stale tag has no colour: it is the normal state of one that is rarely pulled.
+    /// Says until when a cached tag is fresh, or since when it is stale. Staleness is not shown as a warning, because
+    /// it is normal for a tag that is rarely pulled.
     fn freshness(&self, tag: &ImageTag) -> String {
         let time = |until: &Time| forecast::near_time(&self.visit.clock, until);
         match &tag.fresh_until {
@@ -249,7 +259,7 @@ impl ImagePage<'_> {
         }
     }
 
-    /// The address of its explanation, and the last failed pull in words.
+    /// For the last failed pull of the image: the URL of the page that explains it, and a sentence with its time.
     fn last_failure(&self) -> Option<(String, State)> {
         let story = self.explained.last_failure.as_ref()?;
         let text = format!("A pull failed at {}.", forecast::near_time(&self.visit.clock, &story.at));
@@ -264,7 +274,7 @@ impl ImagePage<'_> {
         &self.details.teams[..self.details.teams.len().min(TEAMS_MAX)]
     }
 
-    /// The number of teams without a row, and their pulls.
+    /// The last row of the table of teams: how many teams did not fit in the table, and the sum of their pulls.
     fn other_teams(&self) -> Option<(String, String)> {
         let others = self.details.teams.get(TEAMS_MAX..).filter(|others| !others.is_empty())?;
         Some((counted(others.len() as u64, "other"), count(others.iter().map(|team| team.pulls).sum::<u64>())))
@@ -274,14 +284,15 @@ impl ImagePage<'_> {
         Bar::compared(team.pulls, self.details.teams.first().map_or(0, |first| first.pulls))
     }
 
-    /// The values of the form that purges the shown tag or digest.
+    /// The cached copies of the shown tag or digest, each as `<upstream ID>/<image name>`. The form that removes them
+    /// from the cache submits these values.
     fn cached_copies(&self) -> Vec<String> {
         let cached = self.explained.upstreams.iter().filter(|one| one.cached || one.reserved || one.evicted);
         let own = cached.filter(|one| self.details.stored.iter().any(|stored| stored.upstream_id == one.id));
         own.map(|upstream| format!("{}/{}", upstream.id, self.name)).collect()
     }
 
-    /// The tag, or the beginning of the digest.
+    /// The image's tag, or its digest in shortened form.
     fn reference(&self) -> String {
         let reference = &self.explained.reference;
         if reference.contains(':') { short_id(reference) } else { reference.clone() }

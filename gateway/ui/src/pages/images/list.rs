@@ -1,4 +1,4 @@
-//! All cached images, 50 a page.
+//! The page that lists all cached images, 50 at a time.
 
 use std::collections::HashSet;
 
@@ -7,7 +7,7 @@ use axum::response::{IntoResponse as _, Redirect};
 use roadstead_api::{Image, ImageCounts, ImageKind, ImageOrder, ImageQuery, Images, v1};
 
 use super::SharedImages;
-use crate::components::{Bar, Excerpt, ImageName, Sign, State};
+use crate::components::{Bar, ImageName, Pager, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::{bytes, count, counted};
@@ -27,8 +27,8 @@ struct ListPage<'a> {
     /// The label and the address of each filter, and whether it is the current one.
     filters: Vec<(String, String, bool)>,
     order: ImageOrder,
-    pager: Excerpt,
-    /// The search for the same text beyond cached images.
+    pager: Pager,
+    /// The link to the global search for the same text, which also finds things other than cached images.
     search_link: Option<String>,
 }
 
@@ -43,7 +43,7 @@ pub async fn show(visit: Visit) -> Result {
     let order = order.unwrap_or(ImageOrder::Pulls);
     let query = ImageQuery { search: visit.query.optional("q"), only, order_by: Some(order), ..ImageQuery::default() };
     let number = visit.query.parsed("page").unwrap_or(1_u32).max(1) as usize;
-    let found = visit.api.call(v1::LIST_IMAGES.fields(&query).page(number, Excerpt::ROWS)).await?;
+    let found = visit.api.call(v1::LIST_IMAGES.fields(&query).page(number, Pager::ROWS)).await?;
     let shared = SharedImages::read(&visit, text).await?;
     let headline = match headline(&found, text) {
         _ if shared.has_upstreams && found.matching.all == 0 => headline_of_shared(&shared, text),
@@ -60,7 +60,7 @@ pub async fn show(visit: Visit) -> Result {
         headline,
         filters: filters(&visit.query, &found.matching, only),
         order,
-        pager: Excerpt::page("/ui/images", &visit.query, "page", number_of(&found.matching, only) as usize),
+        pager: Pager::page("/ui/images", &visit.query, "page", number_of(&found.matching, only) as usize),
         search_link: (!text.is_empty()).then(|| Fields::default().with("q", text).link("/ui/search")),
     };
     visit.page("Images", &page)
@@ -85,7 +85,8 @@ fn headline(found: &Images, text: &str) -> (String, String) {
     }
 }
 
-/// For a group whose own upstreams have no such image.
+/// The headline of the image list if no image in the group's own cache matches the search. It counts instead the images
+/// that the group has pulled through upstreams of other groups.
 fn headline_of_shared(shared: &SharedImages<'_>, text: &str) -> (String, String) {
     let repositories: HashSet<_> = shared.rows.iter().map(|row| &row.usage.image).collect();
     let images = match repositories.len() as u64 {
@@ -137,7 +138,8 @@ impl ListPage<'_> {
         self.found.matching.hardened + self.found.matching.replaceable > 0
     }
 
-    /// An image of an upstream that no registry uses has no page.
+    /// The image's name as a link to its page. There is no link if no registry uses the image's upstream, because such
+    /// an image has no page.
     fn name(&self, image: &Image) -> ImageName {
         let name = ImageName::new(&image.pulled_as);
         if image.registry_id.is_some() { name.linked(image.registry_id) } else { name }

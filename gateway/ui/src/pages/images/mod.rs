@@ -1,4 +1,4 @@
-//! Cached images.
+//! The pages about cached images.
 
 mod forecast;
 mod history;
@@ -21,15 +21,10 @@ pub fn routes() -> Router {
         .route("/ui/images/{*name}", get(image::show).post(purge_and_download::download_one))
 }
 
-/// The first `most` cached images of a repository, which several upstreams may have delivered.
+/// Reads at most `most` cached images with this repository name. There can be several, one for each upstream.
 pub async fn named(visit: &Visit, repository: &str, most: usize) -> Result<Images> {
     let query = ImageQuery { image: Some(repository.to_owned()), ..ImageQuery::default() };
     visit.api.call(v1::LIST_IMAGES.fields(&query).page(1, most)).await
-}
-
-/// `repository:tag` or `repository@digest`.
-pub fn with_reference(repository: &str, reference: &str) -> String {
-    format!("{repository}{}{reference}", if reference.contains(':') { '@' } else { ':' })
 }
 
 /// Separates a repository from its tag or digest.

@@ -1,4 +1,4 @@
-//! Purges and downloads images.
+//! The forms that remove images from the cache (purge) or download them again.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -9,27 +9,30 @@ use axum::extract::Path;
 use http::StatusCode;
 use parking_lot::Mutex;
 use roadstead_api::{Image, ImageDetailsQuery, ImagePurgeFields, WarmUpFields, WarmedImage, v1};
+use roadstead_proto::image::reference::with_reference;
 use tokio::sync::Semaphore;
 
-use super::{split_reference, with_reference};
+use super::split_reference;
 use crate::api::Api;
 use crate::browser::local_target;
-use crate::components::{Excerpt, ImageName, Question, Sign};
+use crate::components::{ImageName, Pager, Question, Sign};
 use crate::error::{PageError, Result};
 use crate::format::{bytes, counted, list, short_id};
 use crate::visit::Visit;
 
-/// Names in a confirmation.
+/// Maximum number of image names that a confirmation page lists.
 const NAMES_MAX: usize = 5;
-/// The most pulled tags of an image that "Download again" downloads.
+/// "Download again" downloads at most this many tags of an image, the most pulled first.
 const TAGS_MAX: usize = 10;
-/// How long a form waits for its download. Proxies end requests that take much longer.
+/// How long the request of a download form waits for the download to finish. The wait is short, because reverse proxies
+/// abort long requests.
 const DOWNLOAD_WAIT: Duration = Duration::from_secs(15);
-/// Limits the downloads that go on after their form was answered.
+/// Maximum number of concurrent download jobs for one group. A limit is needed because a job continues after its form
+/// was answered.
 const DOWNLOADS_OF_A_GROUP_MAX: usize = 4;
 static DOWNLOADS_BY_GROUP: Mutex<BTreeMap<u64, Weak<Semaphore>>> = Mutex::new(BTreeMap::new());
 
-/// An image of a form, which has it as `<upstream>/<repository>[:<tag>]`.
+/// An image that was selected in a form. Its form value is `<upstream>/<repository>[:<tag>]`.
 struct Chosen<'a> {
     stored: Image,
     reference: Option<&'a str>,
@@ -71,9 +74,9 @@ pub async fn change_chosen(visit: Visit) -> Result {
     }
 }
 
-/// The images of the form that are still cached.
+/// Looks up the images that were selected in the submitted form. Those that are no longer cached are left out.
 async fn chosen(visit: &Visit) -> Result<Vec<Chosen<'_>>> {
-    let values: Vec<&str> = visit.form.all("image").take(Excerpt::ROWS).collect();
+    let values: Vec<&str> = visit.form.all("image").take(Pager::ROWS).collect();
     let mut chosen = Vec::new();
     for value in values {
         let Some((upstream, name)) = value.split_once('/') else { continue };
@@ -85,7 +88,7 @@ async fn chosen(visit: &Visit) -> Result<Vec<Chosen<'_>>> {
     Ok(chosen)
 }
 
-/// The name of one image, or the number of several.
+/// Names the selected images in a message: by name if there is one, and otherwise by their number, such as "3 images".
 fn subject(chosen: &[Chosen<'_>]) -> String {
     match chosen {
         [one] => one.name(),
@@ -95,7 +98,9 @@ fn subject(chosen: &[Chosen<'_>]) -> String {
 
 fn question(chosen: &[Chosen<'_>], back: &str) -> Question {
     let mut names: Vec<String> = chosen.iter().take(NAMES_MAX).map(Chosen::name).collect();
-    names.extend((chosen.len() > NAMES_MAX).then(|| format!("{} more", chosen.len() - NAMES_MAX)));
+    if chosen.len() > NAMES_MAX {
+        names.push(format!("{} more", chosen.len() - NAMES_MAX));
+    }
     let own: u64 = chosen.iter().map(|one| one.stored.bytes.saturating_sub(one.stored.shared_bytes)).sum();
     let goes = if chosen.iter().any(|one| one.reference.is_some()) {
         "Layers that other tags or images use stay.".to_owned()
@@ -105,13 +110,12 @@ fn question(chosen: &[Chosen<'_>], back: &str) -> Question {
         format!("All tags of {} go. This frees {}.", list(&names), bytes(own))
     };
     let (them, keep) = if chosen.len() == 1 { ("it", "Keep it") } else { ("them", "Keep them") };
-    Question {
-        title: format!("Purge {}?", subject(chosen)),
-        consequence: format!("{goes} The next pull downloads {them} again, from the first upstream that has {them}."),
-        keep,
-        back: back.to_owned(),
-        typed: None,
-    }
+    Question::new(
+        format!("Purge {}?", subject(chosen)),
+        format!("{goes} The next pull downloads {them} again, from the first upstream that has {them}."),
+        back,
+    )
+    .cancel_label(keep)
 }
 
 async fn purge(visit: &Visit, chosen: &[Chosen<'_>], next: &str) -> Result {
@@ -185,7 +189,7 @@ fn downloads_of(group: u64) -> Arc<Semaphore> {
     downloads
 }
 
-/// Returns each name with the last line about it.
+/// Downloads the images, and returns each name with the last progress line that the API sent for it.
 async fn warm_up(api: &Api, registry: u64, names: Vec<String>) -> Result<Vec<(String, WarmedImage)>> {
     let fields = WarmUpFields { images: names.clone(), platforms: None };
     let mut lines = api.lines(v1::WARM_UP.id(registry).fields(&fields)).await?;

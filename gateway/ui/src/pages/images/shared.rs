@@ -1,16 +1,17 @@
-//! The images that a group has pulled through upstreams of other groups. The cache of such an upstream would show what the other
-//! groups use, so the list comes from the usage statistics of the group itself.
+//! The images that a group has pulled through upstreams of other groups. The list comes from the group's own usage
+//! statistics. Listing the cache of such an upstream would reveal what other groups pull.
 
 use askama::Template;
 use roadstead_api::{FullUpstream, Usage, UsageGrouping, UsageQuery, v1};
 use roadstead_proto::image::filter::ImageFilter;
 
-use crate::components::{Excerpt, ImageName};
+use crate::components::{ImageName, Pager};
 use crate::error::Result;
 use crate::format;
 use crate::visit::Visit;
 
-/// Rows of usage that are read, the most pulled first. Each 100 cost a query, and a search finds the others.
+/// Maximum number of usage rows that are read, the most pulled first. Every 100 rows cost one query. Less pulled images
+/// can be found with the search.
 const USAGE_ROWS_MAX: usize = 500;
 
 #[derive(Template)]
@@ -19,22 +20,23 @@ pub struct SharedImages<'a> {
     visit: &'a Visit,
     /// Whether the group uses an upstream of another group.
     pub has_upstreams: bool,
-    /// One for each tag and registry, the most pulled first.
+    /// One row for each tag and registry, the most pulled first.
     pub rows: Vec<SharedImage>,
     pub is_cut: bool,
 }
 
-impl askama::filters::HtmlSafe for SharedImages<'_> {}
+html_safe!(SharedImages<'_>);
 
 pub struct SharedImage {
-    /// As it is pulled, with its tag.
+    /// The name by which clients pull the image, with its tag.
     pub name: String,
     pub upstream: String,
     pub usage: Usage,
 }
 
 impl<'a> SharedImages<'a> {
-    /// The images of the last 30 days whose name contains `text`.
+    /// Reads the images that the group has pulled through other groups' upstreams in the last 30 days. Only names that
+    /// contain `text` are included.
     pub async fn read(visit: &'a Visit, text: &str) -> Result<Self> {
         let mut upstreams = if visit.is_admin() { Vec::new() } else { visit.upstreams().await? };
         upstreams.retain(|upstream| visit.is_foreign(upstream));
@@ -55,13 +57,13 @@ impl<'a> SharedImages<'a> {
         })
     }
 
-    fn pager(&self) -> Excerpt {
-        Excerpt::page(self.visit.uri.path(), &self.visit.query, "shared", self.rows.len())
+    fn pager(&self) -> Pager {
+        Pager::page(self.visit.uri.path(), &self.visit.query, "shared", self.rows.len())
     }
 }
 
 impl SharedImage {
-    /// `None` unless it came from one of `upstreams`.
+    /// Returns `None` unless the image came from one of `upstreams`.
     fn new(usage: Usage, upstreams: &[FullUpstream]) -> Option<Self> {
         let upstream = upstreams.iter().find(|upstream| Some(upstream.common.id) == usage.upstream_id)?;
         let naming = upstream.naming().filter(|naming| naming.needs_host());

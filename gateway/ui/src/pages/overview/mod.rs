@@ -1,4 +1,4 @@
-//! The overview: does it work, and what has to be done now?
+//! The overview page. It shows whether pulls work, and which problems need attention now.
 
 mod problems;
 mod savings;
@@ -32,13 +32,13 @@ struct Overview<'a> {
     headline: String,
     remark: String,
     problems: Vec<Problem>,
-    /// The sentences about what has no problem.
+    /// The sentences about the parts of the system that have no problem.
     well: String,
-    /// `None` before the first pull.
+    /// The section on what the cache has saved. `None` if nothing was pulled in the last 30 days.
     savings: Result<Option<SavingsSection>>,
-    /// The registry of the first steps.
+    /// The registry that the getting-started instructions use. It is set only while there are no pulls to show.
     registry: Option<FullRegistry>,
-    /// Those with problems first.
+    /// The table of upstreams, with the failing ones first.
     upstreams: UpstreamTable,
     upstream_count: usize,
 }

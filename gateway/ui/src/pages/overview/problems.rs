@@ -1,6 +1,7 @@
-//! What needs attention, and the action for each.
+//! The problems that the overview page lists, each with links to the pages where it can be fixed.
 
 use roadstead_api::{Cause, Expiry, FullRegistry, FullUpstream, UpstreamFailure, Why, WhyQuery, v1};
+use roadstead_proto::limits::EXPIRY_WARNING_DAYS;
 
 use crate::components::Sign;
 use crate::format::{counted, sentence};
@@ -8,16 +9,13 @@ use crate::pages::cluster::ClusterProblem;
 use crate::pages::upstream_health::UpstreamHealth;
 use crate::visit::Visit;
 
-/// An expiry is shown this long before, and for a week after it.
-const EXPIRY_WARNING_DAYS: i64 = 30;
-
 pub struct Problem {
     pub sign: Sign,
     /// The headline of the page, if this is the worst problem.
     pub headline: String,
     pub fact: String,
     pub consequence: String,
-    /// Labels and addresses. The last one is the main action.
+    /// The label and URL of each action. The last one is the main action.
     pub actions: Vec<(&'static str, String)>,
 }
 
@@ -31,13 +29,15 @@ impl From<ClusterProblem> for Problem {
 pub async fn find(visit: &Visit, upstreams: &[UpstreamHealth]) -> Vec<Problem> {
     let failing = upstreams.iter().filter_map(|health| Some((&health.upstream, health.upstream.failure.as_ref()?)));
     let failing: Vec<_> = failing.collect();
-    // The search reads all stories, so it runs only when it can add something.
+    // The search for failed pulls is expensive and counts them by cause, not by upstream. It therefore runs only if
+    // exactly one upstream fails.
     let newest = WhyQuery { limit: Some(1), ..WhyQuery::default() };
     let why = if failing.len() == 1 { visit.api.call(v1::WHY.fields(&newest)).await.ok() } else { None };
     let mut problems: Vec<_> =
         failing.into_iter().map(|(upstream, failure)| of_upstream(visit, upstream, failure, why.as_ref())).collect();
     problems.extend(upstreams.iter().filter_map(of_pull_limit));
     let expiries = visit.api.call(v1::LIST_EXPIRIES.page(1, 100)).await.unwrap_or_default();
+    // A token or certificate is still listed for a week after it has expired.
     let near = expiries.iter().filter(|expiry| (-7..=EXPIRY_WARNING_DAYS).contains(&expiry.days_left));
     problems.extend(near.map(|expiry| of_expiry(visit, expiry)));
     problems
@@ -94,7 +94,7 @@ fn of_upstream(visit: &Visit, upstream: &FullUpstream, failure: &UpstreamFailure
     }
 }
 
-/// `None` unless an image failed in the last scheduled warm-up of the registry.
+/// The problem to show if the registry's last scheduled download of images (warm-up) failed for some of them.
 pub fn of_warm_up(registry: &FullRegistry) -> Option<Problem> {
     let failed = Some(registry.warm_up_failures).filter(|failed| *failed > 0)?;
     let fact = format!("The warm-up of “{}” could not download {}", registry.common.name, counted(failed, "image"));
@@ -107,7 +107,8 @@ pub fn of_warm_up(registry: &FullRegistry) -> Option<Problem> {
     })
 }
 
-/// `None` for an upstream that fails, which is a problem already.
+/// The problem of an upstream whose pull limit is nearly used up. `None` if the upstream also fails, because that is
+/// reported as its own problem.
 fn of_pull_limit(health: &UpstreamHealth) -> Option<Problem> {
     let FullUpstream { common, failure, pull_limit, .. } = &health.upstream;
     let limit = pull_limit.as_ref().filter(|limit| limit.is_low && failure.is_none())?;

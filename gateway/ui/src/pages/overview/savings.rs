@@ -1,4 +1,5 @@
-//! What the cache saved: a chart by hour, and the sums of today and of 30 days.
+//! The overview's section on the traffic that the cache has saved: an hourly chart, and totals for today and for 30
+//! days.
 
 use askama::Template;
 use axum::response::{IntoResponse as _, Redirect};
@@ -6,17 +7,18 @@ use http::header::SET_COOKIE;
 use roadstead_api::{
     DEFAULT_PRICE_PER_GB, Saved, SavingsQuery, Time, TrafficFilter, TrafficPeriod, TrafficQuery, TrafficStep, v1,
 };
-use roadstead_proto::time::Timestamp;
+use roadstead_proto::time::{DAY, Timestamp};
 
+use crate::browser::PREFERENCE_LIFETIME;
 use crate::components::{Chart, Form, Series};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
-use crate::format::{self, DAY, LocalClock, timestamp};
+use crate::format::{self, LocalClock, timestamp};
 use crate::visit::Visit;
 
 const HOUR_MS: u64 = 3_600_000;
 const CHART_DAYS: u32 = 14;
-/// The cookie with the price and its currency. The server stores neither.
+/// The name of the cookie with the visitor's price per GB of traffic and its currency. The server stores neither.
 const PRICE: &str = "price";
 
 #[derive(Template)]
@@ -28,7 +30,7 @@ pub struct SavingsSection {
     price: Form,
 }
 
-impl askama::filters::HtmlSafe for SavingsSection {}
+html_safe!(SavingsSection);
 
 impl SavingsSection {
     /// `None` if nothing was pulled in 30 days.
@@ -42,7 +44,8 @@ impl SavingsSection {
             visit.api.call(v1::SHOW_SAVINGS.fields(&query)).await.map(|savings| savings.total)
         };
         let by_hour = TrafficQuery::new(TrafficFilter::since(visit.clock.before(CHART_DAYS * DAY)), TrafficStep::Hour);
-        // Each query makes the gateway report its newest counts. Concurrent ones share a report.
+        // The queries run concurrently. Each one first makes the gateway flush its newest counters to the metadata
+        // store, and concurrent queries share one flush.
         let (month, today, traffic) = tokio::try_join!(
             saved_since(visit.clock.before(30 * DAY)),
             saved_since(visit.clock.midnight(visit.clock.now).into()),
@@ -71,7 +74,7 @@ impl SavingsSection {
     }
 }
 
-/// Warm-ups can download more than clients have pulled.
+/// The saved bytes, or 0 if they are negative. That happens if more was downloaded in advance than clients have pulled.
 fn saved_bytes(saved: &Saved) -> u64 {
     u64::try_from(saved.saved_bytes).unwrap_or(0)
 }
@@ -84,11 +87,11 @@ pub async fn set_price(visit: Visit) -> Result {
     let refusal = "the price has to be a number such as 0.05, and the currency may have three characters";
     let price = price_of(&visit.form).ok_or_else(|| PageError::field("price", refusal))?;
     let value = Fields::default().with("price", price).with("currency", visit.form.text("currency")).link("");
-    let cookie = visit.set_cookie(PRICE, value.trim_start_matches('?'), 400 * DAY);
+    let cookie = visit.set_cookie(PRICE, value.trim_start_matches('?'), PREFERENCE_LIFETIME);
     Ok(([(SET_COOKIE, cookie)], Redirect::to("/ui/")).into_response())
 }
 
-/// Begins with the first traffic, and covers at least a day.
+/// The hourly chart of served and downloaded bytes. It begins with the first traffic, and covers at least a day.
 fn chart(periods: &[TrafficPeriod], clock: LocalClock) -> Chart {
     let hour_of = |period: &TrafficPeriod| timestamp(&period.start).0 / HOUR_MS;
     let last = clock.now.0 / HOUR_MS;

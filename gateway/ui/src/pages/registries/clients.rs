@@ -14,10 +14,10 @@ pub struct Clients {
     note: Option<Prose>,
 }
 
-impl askama::filters::HtmlSafe for Clients {}
+html_safe!(Clients);
 
 struct Tab {
-    /// Selects the panel in the style sheet.
+    /// Identifies the panel with this client's instructions. The style sheet uses it to show the selected panel.
     key: &'static str,
     label: &'static str,
     text: Prose,

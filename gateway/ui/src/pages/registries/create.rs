@@ -1,11 +1,11 @@
-//! A new registry, with the public upstreams that were chosen.
+//! The form that creates a registry, and adds the public upstreams that the visitor selects.
 
 use askama::Template;
 use axum::Router;
 use axum::routing::get;
 use roadstead_api::{
-    ConnectionFields, FullUpstream, GroupName, KNOWN_REGISTRIES, KnownRegistry, LinkFields, Registry, RegistryFields,
-    SharedLinkFields, UpstreamFields, UpstreamSpec, v1, v4,
+    ConnectionFields, FullUpstream, GroupName, KNOWN_REGISTRIES, KnownRegistry, Registry, RegistryFields,
+    UpstreamFields, UpstreamSpec, v1, v4,
 };
 use roadstead_proto::configuration::secret::Secret;
 
@@ -27,7 +27,8 @@ pub fn routes() -> Router {
 #[template(path = "registries/create.html")]
 struct NewRegistry {
     form: Form,
-    /// Empty if there is no choice.
+    /// The ID and path of each group in which the visitor may create the registry. Empty if there is only one such
+    /// group.
     groups: Vec<(u64, String)>,
 }
 
@@ -81,11 +82,11 @@ fn among(public: &KnownRegistry, existing: &[FullUpstream]) -> Option<u64> {
     existing.iter().find(|upstream| upstream.common.url == public.url).map(|upstream| upstream.common.id)
 }
 
-/// An upstream that the group already has is used again, with its cache and its credentials.
+/// Adds a public upstream to the registry. If the group already has an upstream with this URL, that upstream is reused
+/// with its cache and credentials.
 async fn add(visit: &Visit, registry_id: u64, public: &KnownRegistry, existing: &[FullUpstream]) -> Result<()> {
     if let Some(upstream_id) = among(public, existing) {
-        let link = SharedLinkFields { common: LinkFields { registry_id, upstream_id }, open_shared_upstreams: None };
-        return visit.api.call(v1::CREATE_LINK.fields(&link)).await.map(drop);
+        return visit.link_upstream(registry_id, upstream_id).await;
     }
     let credential = |name| visit.form.optional(name).filter(|_| public.hardened);
     let connection = ConnectionFields {

@@ -1,4 +1,4 @@
-//! The name and access of a registry; purging and deleting it.
+//! The forms that change a registry's name and access settings, empty its cache, or delete it.
 
 use askama::Template;
 use axum::Router;
@@ -78,15 +78,12 @@ async fn change(visit: &Visit, registry: &FullRegistry) -> Result<()> {
 
 async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
     let name = changeable(&visit, id).await?.common.name;
-    let question = Question {
-        title: format!("Purge the cache of “{name}”?"),
-        consequence:
-            "The images of upstreams that only this registry uses are deleted. The next pulls download them again."
-                .to_owned(),
-        keep: "Keep them",
-        back: address(id),
-        typed: None,
-    };
+    let question = Question::new(
+        format!("Purge the cache of “{name}”?"),
+        "The images of upstreams that only this registry uses are deleted. The next pulls download them again.",
+        address(id),
+    )
+    .cancel_label("Keep them");
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
@@ -99,15 +96,13 @@ async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
 
 async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     let name = changeable(&visit, id).await?.common.name;
-    let question = Question {
-        title: format!("Delete “{name}”?"),
-        consequence: "Every pull from its address fails then. Upstreams that only it uses are deleted too, with their passwords and \
-                      cached images. A new registry gets another address."
-            .to_owned(),
-        keep: "Keep it",
-        back: address(id),
-        typed: Some(name.clone()),
-    };
+    let question = Question::new(
+        format!("Delete “{name}”?"),
+        "Every pull from its address fails then. Upstreams that only it uses are deleted too, with their passwords and \
+                      cached images. A new registry gets another address.",
+        address(id),
+    )
+    .must_type(&name);
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }

@@ -1,4 +1,4 @@
-//! A registry: which upstreams it asks, and whether they answer.
+//! The page of a registry. It shows the registry's upstreams, and whether they respond.
 
 mod clients;
 mod create;
@@ -14,6 +14,7 @@ use roadstead_api::{
     FullRegistry, GroupName, GroupQuery, LinkPosition, REFUSED_BY_REGISTRY, RegistryUpstream, Rule, SavingsQuery,
     ScheduledWarmUp, TrafficFilter, v1, v4,
 };
+use roadstead_proto::time::DAY;
 
 use self::clients::Clients;
 pub(super) use self::clients::example_advice;
@@ -22,10 +23,10 @@ use super::upstreams::RuleText;
 use crate::components::{ImageName, Prose, Sign};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
-use crate::format::{self, DAY, counted};
+use crate::format::{self, counted};
 use crate::visit::Visit;
 
-/// More registries are chosen from a list.
+/// Up to this many registries are shown as links. With more, the page has a selection list instead.
 const LINKS_MAX: usize = 7;
 
 pub fn routes() -> Router {
@@ -42,7 +43,7 @@ fn address(id: u64) -> String {
     format!("/ui/registries/{id}")
 }
 
-/// Leads to the registry that was chosen from the list, or to the first one.
+/// Redirects to the page of the registry that the query's `id` names, or else to that of the first registry.
 async fn choose(visit: Visit) -> Result {
     let id = match visit.query.parsed("id") {
         Some(id) => Some(id),
@@ -67,7 +68,8 @@ struct RegistryPage<'a> {
 }
 
 impl RegistryPage<'_> {
-    /// Registries of different groups can have the same name, but not the same prefix.
+    /// The name of a registry, followed by its path prefix if the name is ambiguous. Registries of different groups can
+    /// have the same name, but not the same prefix.
     fn label(&self, registry: &FullRegistry) -> String {
         let name = &registry.common.name;
         let is_unique = self.all.iter().filter(|other| other.common.name == *name).count() == 1;
@@ -75,16 +77,17 @@ impl RegistryPage<'_> {
     }
 }
 
-/// An upstream at its position.
+/// An upstream of a registry, with its health and its position in the order in which the registry asks its upstreams.
 struct Place {
     link: RegistryUpstream,
     health: UpstreamHealth,
-    /// Its previous position, if it was just moved.
+    /// The upstream's previous position in the registry's list, if the visitor has just moved it.
     moved_from: Option<u32>,
 }
 
 impl Place {
-    /// After a move, the focus stays on the button that moves further, if there is one.
+    /// Which button gets the keyboard focus after this upstream was moved: `Some(true)` for "up" and `Some(false)` for
+    /// "down". The direction of the move is kept, unless the upstream has reached the end. `None` if it was not moved.
     fn focuses_up(&self, count: usize) -> Option<bool> {
         let position = self.link.position;
         self.moved_from.map(|from| position as usize == count || (position > 1 && position < from))
@@ -93,7 +96,7 @@ impl Place {
 
 struct RuleRow {
     rule: Rule,
-    /// The ID and the name of the upstream that has it. `None` for a rule of the registry.
+    /// The ID and the name of the upstream that the rule belongs to. `None` for a rule of the registry.
     upstream: Option<(u64, String)>,
     state: &'static str,
     refused: u64,
@@ -107,7 +110,9 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
     let query = SavingsQuery { filter, ..SavingsQuery::default() };
     let pulls = visit.api.call(v1::SHOW_SAVINGS.fields(&query)).await.map_or(0, |saved| saved.total.pulls);
     let mut remark = registry.common.description.as_deref().map(format::sentence).into_iter().collect::<Vec<_>>();
-    remark.extend((pulls > 0).then(|| format!("{} in 30 days.", counted(pulls, "pull"))));
+    if pulls > 0 {
+        remark.push(format!("{} in 30 days.", counted(pulls, "pull")));
+    }
     remark.push(if registry.needs_token { "Pulls need a token." } else { "Pulls need no token." }.to_owned());
     let page = RegistryPage {
         visit: &visit,
@@ -125,12 +130,11 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
 }
 
 async fn places(visit: &Visit, registry: &FullRegistry) -> Result<Vec<Place>> {
-    let link_of = |id: u64| registry.registry_upstreams.iter().find(|link| link.upstream_id == id);
     let of_its_group = GroupQuery { group_id: Some(GroupName::Id(registry.common.group_id)) };
     let mut upstreams = visit.list(v1::LIST_UPSTREAMS.fields(&of_its_group)).await?;
-    upstreams.retain(|upstream| link_of(upstream.common.id).is_some());
+    upstreams.retain(|upstream| registry.link_to(upstream.common.id).is_some());
     let place = |health: UpstreamHealth| {
-        let link = link_of(health.upstream.common.id)?.clone();
+        let link = registry.link_to(health.upstream.common.id)?.clone();
         let moved_from = visit.query.parsed("from").filter(|_| visit.query.parsed("moved") == Some(link.id));
         Some(Place { link, health, moved_from })
     };
@@ -190,7 +194,8 @@ async fn rule_rows(visit: &Visit, registry: &FullRegistry, order: &[Place]) -> V
     rows
 }
 
-/// With `from`, the next page offers to undo the move.
+/// Moves an upstream within the registry's lookup order. If the form has the previous position (`from`), the next page
+/// offers to undo the move.
 async fn move_upstream(visit: Visit, Path(id): Path<u64>) -> Result {
     let link: u64 = visit.form.parsed("link").ok_or_else(PageError::not_found)?;
     let position = LinkPosition { position: visit.form.parsed("position").unwrap_or_default() };

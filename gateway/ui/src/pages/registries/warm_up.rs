@@ -1,4 +1,4 @@
-//! Images that are downloaded before a client pulls them, now or regularly.
+//! The forms for warm-ups, which download images before a client pulls them, either once or on a schedule.
 
 use askama::Template;
 use axum::Router;
@@ -39,7 +39,7 @@ struct Downloads {
     images: u64,
 }
 
-/// The last line of an image.
+/// The final result of one image's download, rendered as a list item.
 #[derive(Template)]
 #[template(
     ext = "html",
@@ -92,7 +92,8 @@ async fn carry_out(visit: &Visit, id: u64) -> Result {
             let lines = visit.api.lines(v1::WARM_UP.id(id).fields(&warm_up)).await?;
             let results = stream::unfold(lines, |mut lines| async move {
                 let image: WarmedImage = lines.next().await.ok()??;
-                // A line break keeps proxies from closing a connection that is idle until the next result.
+                // While an image is still downloading, only a line break is sent to the browser. It keeps proxies from
+                // closing the connection as idle.
                 let has_ended = image.is_complete || image.error.is_some();
                 Some((if has_ended { Finished(image).to_string() } else { "\n".to_owned() }, lines))
             });

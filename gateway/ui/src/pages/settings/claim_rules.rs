@@ -1,4 +1,5 @@
-//! The form that creates or changes a claim rule, and the deletion of one.
+//! The forms that create, change and delete a claim rule. Such a rule maps the claims of an OIDC token to a group and a
+//! role.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use axum::routing::{get, post};
 use roadstead_api::{ClaimRule, ClaimRuleSpec, IdentityProviderKind, v1};
 
 use super::frame::{Headline, PROVIDERS};
-use super::grant::{self, Groups, ROLES};
+use super::group_and_role_fields::{Groups, ROLES, group_and_role};
 use super::providers;
 use crate::components::{Form, Question};
 use crate::error::{PageError, Result};
@@ -28,7 +29,7 @@ pub fn routes() -> Router {
 #[template(path = "settings/claim_rule.html")]
 struct ClaimRulePage<'a> {
     headline: Headline,
-    /// `None` for a new rule.
+    /// The ID of the rule that is being edited. `None` for a new rule.
     id: Option<u64>,
     back: String,
     example: &'static str,
@@ -72,7 +73,7 @@ fn write_claims(claims: &BTreeMap<String, String>) -> Vec<String> {
 fn parse_claims(lines: &[String]) -> Result<BTreeMap<String, String>> {
     let mut claims = BTreeMap::new();
     for (number, line) in (1..).zip(lines) {
-        // A name that is a URL may contain `=`.
+        // The line is split at ` = ` if possible, because a claim name that is a URL may itself contain `=`.
         let Some((name, pattern)) = line.split_once(" = ").or_else(|| line.split_once('=')) else {
             return Err(PageError::field("claims", format!("line {number} must be a name, “=” and a pattern")));
         };
@@ -113,7 +114,7 @@ async fn save(visit: &Visit, provider_id: u64, id: Option<u64>) -> Result {
 }
 
 async fn send(visit: &Visit, provider_id: u64, id: Option<u64>) -> Result<ClaimRule> {
-    let (group_id, role) = grant::of_form(visit)?;
+    let (group_id, role) = group_and_role(visit)?;
     let fields = ClaimRuleSpec { provider_id, claims: parse_claims(&visit.form.lines("claims"))?, group_id, role };
     match id {
         Some(id) => visit.api.call(v1::REPLACE_CLAIM_RULE.id(id).fields(&fields)).await,
@@ -125,13 +126,11 @@ async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     let rule = read(&visit, id).await?;
     let back = providers::address(rule.provider_id);
     let claims = format::list(&write_claims(&rule.claims));
-    let question = Question {
-        title: "Delete the claim rule?".to_owned(),
-        consequence: format!("Tokens with {claims} are then refused, unless another rule accepts them."),
-        keep: "Keep it",
-        back: back.clone(),
-        typed: None,
-    };
+    let question = Question::new(
+        "Delete the claim rule?",
+        format!("Tokens with {claims} are then refused, unless another rule accepts them."),
+        &back,
+    );
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }

@@ -1,17 +1,14 @@
-//! The cleanup policy of a group, its last run, and what it would delete.
+//! The page of a group's cleanup policy, which deletes images that were not pulled for some days. It also shows the
+//! last run.
 
 use askama::Template;
 use axum::Router;
 use axum::routing::{get, post};
-use roadstead_api::{
-    CleanupPolicy, CleanupPolicySpec, CleanupStatus, DeletedImage, FullUpstream, Group, GroupName, Unused, v1, v4,
-};
+use roadstead_api::{CleanupPolicy, CleanupPolicySpec, Group, GroupName, v4};
 use roadstead_proto::configuration::cleanup_policy::CleanupSettings;
-use serde_json::json;
 
 use super::frame::{CLEANUP, Headline};
-use super::grant::Groups;
-use crate::components::{Excerpt, Form, ImageName, Question, Unavailable};
+use crate::components::{Form, Question};
 use crate::error::{PageError, Result, optional};
 use crate::fields::Fields;
 use crate::format::{self, LocalClock, counted};
@@ -31,22 +28,9 @@ struct CleanupPage<'a> {
     visit: &'a Visit,
     headline: Headline,
     group: &'a Group,
-    groups: Groups,
     may_change: bool,
     policy: Option<CleanupPolicy>,
-    /// The group and the number of days that the preview is for.
-    preview: Form,
-    unused: Result<Unused>,
-    rows: Excerpt,
-    upstreams: Vec<FullUpstream>,
     form: &'a Form,
-}
-
-impl CleanupPage<'_> {
-    fn upstream_of(&self, image: &DeletedImage) -> &str {
-        let mut upstreams = self.upstreams.iter().map(|upstream| &upstream.common);
-        upstreams.find(|upstream| upstream.id == image.upstream_id).map_or("", |upstream| &upstream.name)
-    }
 }
 
 /// The group that the query names by ID or path, or else the visitor's.
@@ -74,42 +58,18 @@ async fn show(visit: Visit) -> Result {
             .with("enabled", policy.enabled)
             .with(KEEP, policy.keep_n_days_after_download)
             .with("cadence", policy.cadence)
-            .with("notify_on_success", policy.notify_on_success)
-            .with("notify_on_failure", policy.notify_on_failure),
+            .with("notify_on_success", policy.notify_on_success),
         None => Fields::default()
             .with("enabled", true)
-            .with(KEEP, visit.query.parsed("days").unwrap_or(defaults.keep.days()))
-            .with("cadence", defaults.cadence.days())
-            .with("notify_on_failure", true),
+            .with(KEEP, defaults.keep.days())
+            .with("cadence", defaults.cadence.days()),
     };
-    page(&visit, &group, policy, &Form::new(values)).await
+    page(&visit, &group, policy, &Form::new(values))
 }
 
-async fn page(visit: &Visit, group: &Group, policy: Option<CleanupPolicy>, form: &Form) -> Result {
-    let query = Fields::default().with("group_id", group.id).with("days", visit.query.text("days"));
-    let fields = json!({ "group_id": group.id, "days": query.optional("days") });
-    let unused = visit.api.call(v1::SHOW_UNUSED.unchecked_fields(fields)).await;
-    let mut preview = Form::new(query.with("group", &group.path));
-    match &unused {
-        Ok(unused) => preview.values = preview.values.with("days", unused.days),
-        Err(error) => preview.error = Some(error.clone()),
-    }
-    let images = unused.as_ref().map_or(0, |unused| unused.images.len());
-    let groups = Groups::read(visit).await?;
-    let upstreams = if images > 0 { visit.upstreams().await? } else { Vec::new() };
-    let page = CleanupPage {
-        visit,
-        headline: headline(&group.path, policy.as_ref(), &visit.clock),
-        group,
-        groups,
-        may_change: visit.may_change(group.id),
-        policy,
-        preview,
-        unused,
-        rows: Excerpt::first(10, CLEANUP.path, &visit.query, "images", images),
-        upstreams,
-        form,
-    };
+fn page(visit: &Visit, group: &Group, policy: Option<CleanupPolicy>, form: &Form) -> Result {
+    let headline = headline(&group.path, policy.as_ref(), &visit.clock);
+    let page = CleanupPage { visit, headline, group, may_change: visit.may_change(group.id), policy, form };
     CLEANUP.form_page(visit, form, &page)
 }
 
@@ -120,30 +80,10 @@ fn headline(group: &str, policy: Option<&CleanupPolicy>, clock: &LocalClock) -> 
     let next = policy.next_run_at.as_ref().map(|at| clock.format(format::timestamp(at), "%-d %B at %H:%M"));
     let next = next.map(|at| format!("The next run is on {at}.")).unwrap_or_default();
     let days = counted(u64::from(policy.keep_n_days_after_download), "day");
-    match policy.status {
-        _ if !policy.enabled => Headline::new(format!("The cleanup of “{group}” is turned off."), purpose),
-        CleanupStatus::Failed => {
-            let cause = policy.failure_message.as_ref().map(|cause| format!("“{cause}”. ")).unwrap_or_default();
-            Headline::new(format!("The last cleanup of “{group}” failed."), format!("{cause}{next}"))
-        }
-        CleanupStatus::Running => Headline::new(format!("A cleanup of “{group}” is running."), purpose),
-        CleanupStatus::Scheduled => {
-            Headline::new(format!("“{group}” deletes images that were not pulled for {days}."), next)
-        }
-    }
-}
-
-fn verdict(unused: &Unused) -> String {
-    let more = if unused.is_complete { "" } else { "at least " };
-    match (unused.entries, unused.bytes) {
-        (0, _) => format!(
-            "Nothing: no image of the group’s own upstreams has been unused for {}.",
-            counted(unused.days, "day")
-        ),
-        (entries, 0) => format!("It would delete {more}{}.", counted(entries, "cache entry")),
-        (entries, bytes) => {
-            format!("It would delete {more}{}, and free {}.", counted(entries, "cache entry"), format::bytes(bytes))
-        }
+    if policy.enabled {
+        Headline::new(format!("“{group}” deletes images that were not pulled for {days}."), next)
+    } else {
+        Headline::new(format!("The cleanup of “{group}” is turned off."), purpose)
     }
 }
 
@@ -151,74 +91,34 @@ async fn save(visit: Visit) -> Result {
     let group = read_group(&visit).await?;
     let policy = read_policy(&visit, &group).await?;
     let form = &visit.form;
-    // The API refuses zero, and names the allowed values.
+    // A number that cannot be parsed is sent as 0. The API refuses 0 with a message that names the allowed values.
     let fields = CleanupPolicySpec {
         enabled: Some(form.has("enabled")),
         keep_n_days_after_download: Some(form.parsed(KEEP).unwrap_or(0)),
         cadence: Some(form.parsed("cadence").unwrap_or(0)),
         notify_on_success: Some(form.has("notify_on_success")),
-        notify_on_failure: Some(form.has("notify_on_failure")),
+        notify_on_failure: None,
     };
     let endpoint = if policy.is_some() { v4::UPDATE_CLEANUP_POLICY } else { v4::CREATE_CLEANUP_POLICY };
     match visit.api.call(endpoint.id(GroupName::Id(group.id)).fields(&fields)).await {
         Ok(_) => visit.done(&address(&group), "The cleanup policy is saved."),
-        Err(error) => page(&visit, &group, policy, &Form::refused(form, error)?).await,
+        Err(error) => page(&visit, &group, policy, &Form::refused(form, error)?),
     }
 }
 
 async fn delete(visit: Visit) -> Result {
     let group = read_group(&visit).await?;
-    let question = Question {
-        title: "Delete the cleanup policy?".to_owned(),
-        consequence: format!(
+    let question = Question::new(
+        "Delete the cleanup policy?",
+        format!(
             "No further cleanup of “{}” runs, and the result of the last one is lost. No image is deleted.",
             group.path
         ),
-        keep: "Keep it",
-        back: address(&group),
-        typed: None,
-    };
+        address(&group),
+    );
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
     visit.api.call(v4::DELETE_CLEANUP_POLICY.id(GroupName::Id(group.id))).await?;
     visit.done(&address(&group), "The cleanup policy is deleted.")
-}
-
-#[cfg(test)]
-mod tests {
-    use roadstead_api::Time;
-    use roadstead_proto::time::Timestamp;
-
-    use super::*;
-
-    #[test]
-    fn the_headline_says_what_the_policy_does_now() {
-        let policy = |(enabled, status)| CleanupPolicy {
-            group_id: 1,
-            enabled,
-            keep_n_days_after_download: 30,
-            cadence: 7,
-            notify_on_success: false,
-            notify_on_failure: false,
-            next_run_at: None,
-            last_run_at: None,
-            last_run_deleted_size: 0,
-            last_run_deleted_entries_count: 0,
-            last_run_detailed_metrics: Default::default(),
-            status,
-            failure_message: None,
-            created_at: Time::default(),
-            updated_at: Time::default(),
-        };
-        for (state, expected) in [
-            (None, "“shop” has no cleanup policy."),
-            (Some((false, CleanupStatus::Scheduled)), "The cleanup of “shop” is turned off."),
-            (Some((true, CleanupStatus::Scheduled)), "“shop” deletes images that were not pulled for 30 days."),
-            (Some((true, CleanupStatus::Running)), "A cleanup of “shop” is running."),
-            (Some((true, CleanupStatus::Failed)), "The last cleanup of “shop” failed."),
-        ] {
-            assert_eq!(headline("shop", state.map(policy).as_ref(), &LocalClock::new(Timestamp(0), 0)).text, expected);
-        }
-    }
 }

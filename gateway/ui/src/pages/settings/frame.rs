@@ -1,4 +1,4 @@
-//! What the settings pages share: the links between them, the headline, and the answer to a missing role.
+//! What the settings pages share: the links between them, and the headline.
 
 use askama::{DynTemplate, Template};
 use axum::response::IntoResponse as _;
@@ -24,7 +24,7 @@ pub const MAINTENANCE: Topic = Topic { title: "Maintenance", path: "/ui/settings
 const TOPICS: &[Topic] = &[TOKENS, GROUPS, PROVIDERS, GITLAB, CLEANUP, MAINTENANCE];
 const TOPICS_OF_ALL_ROLES: &[Topic] = &[TOKENS, GROUPS, CLEANUP];
 
-/// The answer of a page, and the grey line below it.
+/// The headline of a page, and the grey line below it.
 #[derive(Template)]
 #[template(ext = "html", source = r#"<div class="answer"><div><h1>{{ text }}</h1><p>{{ detail }}</p></div></div>"#)]
 pub struct Headline {
@@ -32,7 +32,7 @@ pub struct Headline {
     pub detail: String,
 }
 
-impl askama::filters::HtmlSafe for Headline {}
+html_safe!(Headline);
 
 impl Headline {
     pub fn new(text: impl ToString, detail: impl ToString) -> Self {
@@ -58,15 +58,5 @@ impl Topic {
     pub fn form_page(self, visit: &Visit, form: &Form, content: &dyn DynTemplate) -> Result {
         let status = form.error.as_ref().map_or(StatusCode::OK, |error| error.status);
         Ok((status, self.page(visit, content)?).into_response())
-    }
-
-    /// The page for a visitor who is no admin. `subject` begins the headline.
-    pub fn denied(self, visit: &Visit, subject: &str) -> Result {
-        let detail = format!(
-            "You are signed in as “{}”, with the role {}. An admin can make the change, or give you a token with that role.",
-            visit.caller.name, visit.caller.role,
-        );
-        let headline = Headline::new(format!("{subject} takes the role admin."), detail);
-        Ok((StatusCode::FORBIDDEN, self.page(visit, &headline)?).into_response())
     }
 }

@@ -1,4 +1,5 @@
-//! The GitLab instance whose job tokens are accepted, and the rules for its projects.
+//! The settings page for GitLab: the instance whose CI job tokens are accepted, and the rules that give its projects a
+//! group and a role.
 
 use askama::Template;
 use axum::Router;
@@ -6,8 +7,8 @@ use axum::routing::{get, post};
 use roadstead_api::{GitLab, GitLabChange, GitLabSpec, ProjectRule, v1};
 
 use super::frame::{GITLAB, Headline};
-use super::grant::{self, Groups, ROLES};
-use crate::components::{Command, Excerpt, Form, Question};
+use super::group_and_role_fields::{Groups, ROLES, group_and_role};
+use crate::components::{Command, Form, Pager, Question};
 use crate::error::{PageError, RULES_CONFLICT, Result, optional};
 use crate::fields::Fields;
 use crate::format::counted;
@@ -26,7 +27,7 @@ pub fn routes() -> Router {
 struct GitLabPage<'a> {
     headline: Headline,
     instance: Option<GitLabSpec>,
-    rows: Excerpt,
+    rows: Pager,
     groups: Groups,
     login: Command,
     form: &'a Form,
@@ -37,7 +38,7 @@ async fn read(visit: &Visit) -> Result<GitLabChange> {
     Ok(GitLabChange { settings, if_updated_at: Some(updated_at) })
 }
 
-/// Replaces the settings, unless the instance has changed since it was read.
+/// Saves the GitLab settings. If they were changed after the page read them, nothing is saved, and a notice says so.
 async fn write(visit: &Visit, change: &GitLabChange, notice: &str) -> Result {
     match visit.api.call(v1::REPLACE_GITLAB.fields(change)).await {
         Ok(_) => visit.done(GITLAB.path, notice),
@@ -47,9 +48,6 @@ async fn write(visit: &Visit, change: &GitLabChange, notice: &str) -> Result {
 }
 
 async fn show(visit: Visit) -> Result {
-    if !visit.is_admin() {
-        return GITLAB.denied(&visit, "Seeing and changing the GitLab instance");
-    }
     page(&visit, Form::new(Fields::default())).await
 }
 
@@ -67,7 +65,7 @@ async fn page(visit: &Visit, mut form: Form) -> Result {
     let page = GitLabPage {
         headline: headline(instance.as_ref().map(|instance| instance.url.as_str()), rules as u64),
         instance,
-        rows: Excerpt::page(GITLAB.path, &visit.query, "rules", rules),
+        rows: Pager::page(GITLAB.path, &visit.query, "rules", rules),
         groups,
         login: Command::new(login),
         form: &form,
@@ -99,7 +97,7 @@ async fn set_url(visit: Visit) -> Result {
 }
 
 async fn set_rule(visit: Visit) -> Result {
-    let (group_id, role) = grant::of_form(&visit)?;
+    let (group_id, role) = group_and_role(&visit)?;
     let project = visit.form.text("project");
     let rule = ProjectRule { project: project.to_owned(), group_id, role };
     let mut instance = read(&visit).await?;
@@ -123,13 +121,11 @@ async fn delete_rule(visit: Visit) -> Result {
     let project = visit.form.text("project");
     let rules = &mut instance.settings.rules;
     let index = rules.iter().position(|rule| rule.project == project).ok_or_else(PageError::not_found)?;
-    let question = Question {
-        title: "Delete the rule?".to_owned(),
-        consequence: format!("Jobs of {project} are then refused, unless another rule matches their project."),
-        keep: "Keep it",
-        back: GITLAB.path.to_owned(),
-        typed: None,
-    };
+    let question = Question::new(
+        "Delete the rule?",
+        format!("Jobs of {project} are then refused, unless another rule matches their project."),
+        GITLAB.path,
+    );
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
@@ -140,16 +136,21 @@ async fn delete_rule(visit: Visit) -> Result {
 async fn delete(visit: Visit) -> Result {
     let GitLabSpec { url, rules } = read(&visit).await?.settings;
     let question = Question {
-        title: "Stop accepting job tokens?".to_owned(),
-        consequence: match rules.len() as u64 {
-            0 => format!("{url} has no rule, so no pull depends on it."),
-            count => {
-                format!("Pulls with job tokens of {url} then fail. This also deletes its {}.", counted(count, "rule"))
-            }
-        },
-        keep: "Keep accepting them",
-        back: GITLAB.path.to_owned(),
         typed: (!rules.is_empty()).then(|| "GitLab".to_owned()),
+        ..Question::new(
+            "Stop accepting job tokens?",
+            match rules.len() as u64 {
+                0 => format!("{url} has no rule, so no pull depends on it."),
+                count => {
+                    format!(
+                        "Pulls with job tokens of {url} then fail. This also deletes its {}.",
+                        counted(count, "rule")
+                    )
+                }
+            },
+            GITLAB.path,
+        )
+        .cancel_label("Keep accepting them")
     };
     if let Some(page) = visit.ask(question)? {
         return Ok(page);

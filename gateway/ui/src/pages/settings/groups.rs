@@ -7,9 +7,9 @@ use axum::routing::{get, post};
 use roadstead_api::{Group, GroupName, GroupSpec, RegistryFields, Token, v1, v4};
 
 use super::frame::{GROUPS, Headline};
-use super::grant::Groups;
+use super::group_and_role_fields::Groups;
 use crate::api::List;
-use crate::components::{Excerpt, Form, Question};
+use crate::components::{Form, Pager, Question};
 use crate::error::{PageError, Result};
 use crate::format::{self, counted};
 use crate::visit::Visit;
@@ -24,7 +24,7 @@ struct GroupsPage<'a> {
     visit: &'a Visit,
     headline: Headline,
     groups: Vec<GroupRow<'a>>,
-    rows: Excerpt,
+    rows: Pager,
     form: &'a Form,
 }
 
@@ -46,7 +46,7 @@ async fn list(visit: &Visit, form: &Form) -> Result {
     let upstreams = visit.upstreams().await?;
     let tokens: Vec<Token> =
         if visit.is_admin() { visit.list(v1::LIST_TOKENS.unfiltered()).await? } else { Vec::new() };
-    let rows = Excerpt::page(GROUPS.path, &visit.query, "groups", list.total);
+    let rows = Pager::page(GROUPS.path, &visit.query, "groups", list.total);
     let shown = list.rows(&visit.api, rows.range()).await?;
     let all = Groups(list.entries);
     let groups = shown.iter().map(|group| {
@@ -67,7 +67,7 @@ async fn list(visit: &Visit, form: &Form) -> Result {
     GROUPS.form_page(visit, form, &GroupsPage { visit, headline, groups, rows, form })
 }
 
-/// `own` is the group of a visitor who is no admin.
+/// The headline of the list of groups. `own` is the path of the visitor's group, or `None` for an admin.
 fn headline(groups: &[Group], total: usize, own: Option<String>) -> Headline {
     let purpose =
         "A group has its own registries, upstreams and tokens. Of other groups, it sees only shared upstreams.";
@@ -100,18 +100,13 @@ async fn create(visit: Visit) -> Result {
 }
 
 async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
-    if !visit.is_admin() {
-        return GROUPS.denied(&visit, "Deleting a group");
-    }
+    visit.check_admin()?;
     let group = visit.api.call(v1::SHOW_GROUP.id(GroupName::Id(id))).await?;
-    let question = Question {
-        title: format!("Delete the group “{}”?", group.path),
-        consequence: "Its cleanup policy is deleted with it. A new group can have the same path, but gets another ID."
-            .to_owned(),
-        keep: "Keep it",
-        back: GROUPS.path.to_owned(),
-        typed: None,
-    };
+    let question = Question::new(
+        format!("Delete the group “{}”?", group.path),
+        "Its cleanup policy is deleted with it. A new group can have the same path, but gets another ID.",
+        GROUPS.path,
+    );
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }

@@ -1,4 +1,5 @@
-//! Signing keys and secret keys, and the buttons for work on the object store.
+//! The maintenance page. It shows the signing keys and secret keys, and has buttons that verify the object store or
+//! collect its garbage.
 
 use askama::Template;
 use axum::Router;
@@ -7,7 +8,7 @@ use axum::routing::{get, post};
 use roadstead_api::{Resealed, Secrets, SigningKey, v1};
 
 use super::frame::{Headline, MAINTENANCE};
-use crate::components::{Excerpt, Question, Sign, State, Unavailable};
+use crate::components::{Pager, Question, Sign, State, Unavailable};
 use crate::error::Result;
 use crate::format::{self, counted};
 use crate::visit::Visit;
@@ -27,17 +28,14 @@ struct MaintenancePage<'a> {
     headline: Headline,
     secrets: Secrets,
     keys: Result<Vec<SigningKey>>,
-    rows: Excerpt,
+    rows: Pager,
 }
 
 async fn show(visit: Visit) -> Result {
-    if !visit.is_admin() {
-        return MAINTENANCE.denied(&visit, "Maintenance of the store and of the keys");
-    }
     let secrets = visit.api.call(v1::SHOW_SECRETS).await?;
     let keys = visit.api.call(v1::LIST_SIGNING_KEYS).await;
     let keys = keys.map(|keys| keys.into_iter().rev().collect::<Vec<_>>());
-    let rows = Excerpt::page(MAINTENANCE.path, &visit.query, "keys", keys.as_ref().map_or(0, Vec::len));
+    let rows = Pager::page(MAINTENANCE.path, &visit.query, "keys", keys.as_ref().map_or(0, Vec::len));
     MAINTENANCE.page(&visit, &MaintenancePage { visit: &visit, headline: headline(&secrets), secrets, keys, rows })
 }
 
@@ -63,15 +61,12 @@ async fn add_key(visit: Visit) -> Result {
 }
 
 async fn retire_key(visit: Visit, Path(id): Path<u64>) -> Result {
-    let question = Question {
-        title: format!("Retire signing key {id}?"),
-        consequence: "The tokens that it signed remain valid for up to five minutes. Clients then sign in again. \
-                      If it is the last active key, a new one replaces it."
-            .to_owned(),
-        keep: "Keep it",
-        back: MAINTENANCE.path.to_owned(),
-        typed: None,
-    };
+    let question = Question::new(
+        format!("Retire signing key {id}?"),
+        "The tokens that it signed remain valid for up to five minutes. Clients then sign in again. \
+                      If it is the last active key, a new one replaces it.",
+        MAINTENANCE.path,
+    );
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }

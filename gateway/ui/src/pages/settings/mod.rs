@@ -4,7 +4,7 @@ mod claim_rules;
 mod cleanup;
 mod frame;
 mod gitlab;
-mod grant;
+mod group_and_role_fields;
 mod groups;
 mod maintenance;
 mod providers;

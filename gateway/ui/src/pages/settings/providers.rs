@@ -1,4 +1,4 @@
-//! Identity providers: their list, and the page of one with its claim rules.
+//! The pages that list the identity providers and show one of them, with the rules that map token claims to roles.
 
 use askama::Template;
 use axum::Router;
@@ -8,14 +8,13 @@ use roadstead_api::endpoints::Endpoint;
 use roadstead_api::{ClaimRule, IdentityProvider, IdentityProviderKind, IdentityProviderSpec, v1};
 
 use super::frame::{Headline, PROVIDERS};
-use super::grant::Groups;
-use crate::components::{Excerpt, Form, Question, Sign, State};
+use super::group_and_role_fields::Groups;
+use crate::components::{Form, Pager, Question, Sign, State};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format::counted;
 use crate::visit::Visit;
 
-const SUBJECT: &str = "Seeing and changing identity providers";
 const KINDS: &[(&str, &str)] = &[
     ("gitlab", "GitLab CI"),
     ("github", "GitHub Actions"),
@@ -51,7 +50,7 @@ fn count_rules(rules: &[ClaimRule], provider: u64) -> u64 {
 struct ProvidersPage<'a> {
     headline: Headline,
     providers: Vec<ProviderRow>,
-    rows: Excerpt,
+    rows: Pager,
     form: &'a Form,
 }
 
@@ -68,15 +67,12 @@ struct ProviderPage<'a> {
     headline: Headline,
     id: u64,
     rules: Vec<ClaimRule>,
-    rows: Excerpt,
+    rows: Pager,
     groups: Groups,
     form: &'a Form,
 }
 
 async fn show_all(visit: Visit) -> Result {
-    if !visit.is_admin() {
-        return PROVIDERS.denied(&visit, SUBJECT);
-    }
     list(&visit, &Form::new(Fields::default().with("audience", &visit.base_url))).await
 }
 
@@ -90,7 +86,7 @@ async fn list(visit: &Visit, form: &Form) -> Result {
         rules: count_rules(&rules, id),
     };
     let providers: Vec<ProviderRow> = providers.into_iter().map(row).collect();
-    let rows = Excerpt::page(PROVIDERS.path, &visit.query, "providers", providers.len());
+    let rows = Pager::page(PROVIDERS.path, &visit.query, "providers", providers.len());
     PROVIDERS.form_page(visit, form, &ProvidersPage { headline: headline(&providers), providers, rows, form })
 }
 
@@ -112,9 +108,6 @@ fn without_rules(name: &str) -> String {
 }
 
 async fn show_one(visit: Visit, Path(id): Path<u64>) -> Result {
-    if !visit.is_admin() {
-        return PROVIDERS.denied(&visit, SUBJECT);
-    }
     let provider = read(&visit, id).await?;
     let IdentityProviderSpec { name, kind, issuer, audience, jwks_url } = &provider.settings;
     let values = Fields::default().with("name", name).with("kind", kind).with("issuer", issuer);
@@ -132,7 +125,7 @@ async fn one(visit: &Visit, provider: &IdentityProvider, form: &Form) -> Result 
     };
     let detail = format!("A token must have the issuer {} and the audience {}.", settings.issuer, settings.audience);
     let groups = Groups::read(visit).await?;
-    let rows = Excerpt::page(&address(*id), &visit.query, "rules", rules.len());
+    let rows = Pager::page(&address(*id), &visit.query, "rules", rules.len());
     PROVIDERS.form_page(
         visit,
         form,
@@ -177,17 +170,18 @@ async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     let name = read(&visit, id).await?.settings.name;
     let rules = count_rules(&read_rules(&visit).await?, id);
     let question = Question {
-        title: format!("Delete “{name}”?"),
-        consequence: match rules {
-            0 => "It has no claim rule, so no pull depends on it.".to_owned(),
-            _ => format!(
-                "This also deletes its {}. Its tokens are then refused, and pulls with them fail.",
-                counted(rules, "claim rule")
-            ),
-        },
-        keep: "Keep it",
-        back: address(id),
         typed: (rules > 0).then(|| name.clone()),
+        ..Question::new(
+            format!("Delete “{name}”?"),
+            match rules {
+                0 => "It has no claim rule, so no pull depends on it.".to_owned(),
+                _ => format!(
+                    "This also deletes its {}. Its tokens are then refused, and pulls with them fail.",
+                    counted(rules, "claim rule")
+                ),
+            },
+            address(id),
+        )
     };
     if let Some(page) = visit.ask(question)? {
         return Ok(page);

@@ -1,7 +1,8 @@
-//! The page that reports a garbage collection or a scrub while it runs.
+//! The page that reports a garbage collection or a scrub (a check of all stored objects) while it runs.
 //!
-//! The API works only while its answer is read. The page is therefore sent in parts, one report after the other, and the style
-//! sheet shows the last one. This needs no script, keeps proxies from timing out, and stops the work when the visitor leaves.
+//! The API continues the work only while its response is being read. The page is therefore streamed, one progress
+//! report after the other, and the style sheet shows only the last report. This needs no script, keeps proxies from
+//! timing out, and stops the work when the visitor leaves.
 
 use std::time::Duration;
 
@@ -21,7 +22,8 @@ use crate::progress::{self, Lines};
 use crate::visit::Visit;
 
 const DAMAGED_SHOWN_MAX: usize = 50;
-/// Reports get rarer, so that the page of a scrub that takes hours stays small.
+/// The pause between two progress reports grows from this minimum to `PAUSE_MAX`. That keeps the streamed page small,
+/// even if the work takes hours.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
@@ -46,7 +48,7 @@ struct Report {
     damaged: Vec<DamagedObject>,
 }
 
-impl askama::filters::HtmlSafe for Report {}
+html_safe!(Report);
 
 impl Report {
     fn running(text: impl ToString) -> Self {
@@ -138,7 +140,7 @@ fn scrub_report(scrub: &Scrub) -> Report {
     }
 }
 
-/// Answers with the page, and with a report on each line that is due.
+/// Streams the page, and appends progress reports to it while the API sends `lines`.
 async fn follow<T: DeserializeOwned + Send + 'static>(
     visit: &Visit,
     first: &str,
@@ -162,7 +164,8 @@ struct Work<T> {
 }
 
 impl<T: DeserializeOwned> Work<T> {
-    /// Reads until a report is due, or to the end. A scrub goes on after a line with an error, so only the last line counts as the result.
+    /// Reads progress lines until the next report is due, or until the lines end. Only the last line counts as the
+    /// result, because the verification of stored objects continues after reporting an error.
     async fn next_report(&mut self, describe: &mut impl FnMut(T) -> Report) -> Report {
         let due = Instant::now() + (self.started.elapsed() / 20).clamp(PAUSE_MIN, PAUSE_MAX);
         while let Ok(Some(line)) = self.lines.next().await {

@@ -1,4 +1,5 @@
-//! The list of tokens; creating, revoking and replacing one. A value is shown once, in the answer to the form that creates it.
+//! The pages that list, create, revoke and replace tokens. A token's secret value is shown only once, in the response
+//! to the form that creates it.
 
 use askama::Template;
 use axum::extract::Path;
@@ -10,15 +11,15 @@ use roadstead_gateway::Backend;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
 use roadstead_proto::image::name::RepositoryName;
-use roadstead_proto::time::Timestamp;
+use roadstead_proto::time::{DAY, Timestamp};
 
 use super::frame::{Headline, TOKENS};
-use super::grant::{self, Groups, ROLES};
+use super::group_and_role_fields::{Groups, ROLES, group_and_role};
 use crate::api::List;
-use crate::components::{Command, Excerpt, Form, Question, Sign, State};
+use crate::components::{Command, Form, Pager, Question, Sign, State};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
-use crate::format::{DAY, counted, timestamp};
+use crate::format::{counted, timestamp};
 use crate::sign_in::session_cookie;
 use crate::visit::Visit;
 
@@ -39,9 +40,9 @@ struct TokensPage<'a> {
     visit: &'a Visit,
     headline: Headline,
     tokens: Vec<Token>,
-    rows: Excerpt,
+    rows: Pager,
     groups: Groups,
-    /// Whether pulls from some registry need no token.
+    /// Whether at least one registry allows anonymous pulls.
     has_open_registry: bool,
     form: &'a Form,
 }
@@ -75,7 +76,8 @@ struct TokenValuePage {
     headline: Headline,
     value: Command,
     login: Command,
-    /// For a token from the first steps.
+    /// An example pull command. It is set if the token was created from the getting-started instructions on the
+    /// overview.
     pull: Option<Command>,
 }
 
@@ -101,7 +103,7 @@ async fn list(visit: &Visit, form: &Form) -> Result {
         Headline::new(format!("There are {}.", counted(all.total as u64, "token")), order)
     };
     let groups = Groups::read(visit).await?;
-    let rows = Excerpt::page(TOKENS.path, &visit.query, "tokens", all.total);
+    let rows = Pager::page(TOKENS.path, &visit.query, "tokens", all.total);
     let tokens = all.rows(&visit.api, rows.range()).await?;
     let has_open_registry = visit.registries().await?.iter().any(|registry| !registry.needs_token);
     TOKENS.form_page(visit, form, &TokensPage { visit, headline, tokens, rows, groups, has_open_registry, form })
@@ -149,7 +151,7 @@ async fn create(visit: Visit) -> Result {
 }
 
 async fn send(visit: &Visit) -> Result<NewToken> {
-    let (group_id, role) = grant::of_form(visit)?;
+    let (group_id, role) = group_and_role(visit)?;
     let days = visit.form.parsed::<u16>("days").filter(|days| *days > 0);
     if days.is_none() && visit.form.has("days") {
         return Err(PageError::field("days", "must be 1 to 65,535, or empty"));
@@ -179,13 +181,12 @@ async fn revoke(visit: Visit, Path(id): Path<u64>) -> Result {
         Some(at) => format!("It was last used on {}.", visit.clock.format(timestamp(at), "%-d %B %Y at %H:%M")),
         None => "It was never used.".to_owned(),
     };
-    let question = Question {
-        title: format!("Revoke “{}”?", token.name),
-        consequence: format!("{last_use} Pulls and API calls with it fail from now on. It cannot be restored."),
-        keep: "Keep it",
-        back: TOKENS.path.to_owned(),
-        typed: Some(token.name.clone()),
-    };
+    let question = Question::new(
+        format!("Revoke “{}”?", token.name),
+        format!("{last_use} Pulls and API calls with it fail from now on. It cannot be restored."),
+        TOKENS.path,
+    )
+    .must_type(&token.name);
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
@@ -194,23 +195,19 @@ async fn revoke(visit: Visit, Path(id): Path<u64>) -> Result {
 }
 
 async fn replace_admin(visit: Visit, Extension(backend): Extension<Backend>) -> Result {
-    if !visit.is_admin() {
-        return TOKENS.denied(&visit, "Replacing the admin token");
-    }
-    let question = Question {
-        title: "Replace the admin token?".to_owned(),
-        consequence: "The present one is never accepted again, so scripts and clients that use it need the new one. \
-                      The next page shows it once. You stay signed in."
-            .to_owned(),
-        keep: "Keep it",
-        back: TOKENS.path.to_owned(),
-        typed: Some(ADMIN_TOKEN_NAME.to_owned()),
-    };
+    visit.check_admin()?;
+    let question = Question::new(
+        "Replace the admin token?",
+        "The present one is never accepted again, so scripts and clients that use it need the new one. \
+                      The next page shows it once. You stay signed in.",
+        TOKENS.path,
+    )
+    .must_type(ADMIN_TOKEN_NAME);
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
     let new = visit.api.call(v1::ROTATE_ADMIN_TOKEN).await?;
-    // The session's token may be invalid from here on, so the API is not called again.
+    // The visitor may be signed in with the token that was just replaced, so the API is not called again from here on.
     let detail = "Its value is not shown again. Write it to the file or the secret that holds the previous one: Roadstead does not change those.";
     let mut page = value_page(&visit, Headline::new("The admin token is replaced. Copy it now.", detail), &new.token)?;
     let caller = &visit.caller;

@@ -1,12 +1,11 @@
-//! A new upstream for a registry, or one that exists. An admin can add one of another group.
+//! The page that adds a new or an existing upstream to a registry. An admin can also add an upstream of another group.
 
 use askama::Template;
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
 use roadstead_api::{
-    DUPLICATE_UPSTREAM, FullRegistry, GroupName, HostConflict, KNOWN_REGISTRIES, KnownRegistry, LinkFields,
-    SharedLinkFields, v1, v4,
+    DUPLICATE_UPSTREAM, FullRegistry, GroupName, HostConflict, KNOWN_REGISTRIES, KnownRegistry, v1, v4,
 };
 
 use super::connection_test::{TestResult, test_saved};
@@ -30,7 +29,8 @@ struct AddUpstream<'a> {
     test: TestResult,
     /// Upstreams that the registry could use, with their labels.
     existing: Vec<(u64, String)>,
-    /// Whether adding one of them would let clients without a token pull from another group.
+    /// Whether adding one of the `existing` upstreams could let anonymous clients pull from an upstream of another
+    /// group.
     opens_shared: bool,
 }
 
@@ -43,7 +43,7 @@ async fn render(visit: &Visit, registry: &FullRegistry, form: Form, test: TestRe
     visit.check_may_change(registry.common.group_id)?;
     let mut upstreams = visit.upstreams().await?;
     upstreams.retain(|upstream| {
-        let is_used = registry.registry_upstreams.iter().any(|link| link.upstream_id == upstream.common.id);
+        let is_used = registry.link_to(upstream.common.id).is_some();
         !is_used && visit.may_change(upstream.common.group_id)
     });
     let groups = visit.groups().await?;
@@ -85,7 +85,8 @@ async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
     }
 }
 
-/// Creates the upstream, or uses the one that the group has. Returns the notice.
+/// Creates the upstream, or reuses an identical upstream that the group already has. Returns the message for the next
+/// page.
 async fn create(visit: &Visit, registry: &FullRegistry) -> Result<String> {
     let fields = settings::fields(&visit.form, None)?;
     let registry_id = registry.common.id;
@@ -114,7 +115,8 @@ async fn create(visit: &Visit, registry: &FullRegistry) -> Result<String> {
         }
     };
     let existing = fields.duplicate_in(&all, registry.common.group_id).ok_or(duplicate)?;
-    let (upstream_id, name) = (existing.common.id, &existing.common.name);
+    let upstream_id = existing.common.id;
+    let name = &existing.common.name;
     let differences = fields.differences(existing).join(", ");
     if !differences.is_empty() {
         return Err(PageError::field(
@@ -122,19 +124,14 @@ async fn create(visit: &Visit, registry: &FullRegistry) -> Result<String> {
             format!("the group has this upstream as “{name}”, with other settings: {differences}"),
         ));
     }
-    if registry.registry_upstreams.iter().all(|link| link.upstream_id != upstream_id) {
-        let link = SharedLinkFields { common: LinkFields { registry_id, upstream_id }, open_shared_upstreams: None };
-        visit.api.call(v1::CREATE_LINK.fields(&link)).await?;
+    if registry.link_to(upstream_id).is_none() {
+        visit.link_upstream(registry_id, upstream_id).await?;
     }
     Ok(format!("The group already has this upstream as “{name}”. The registry uses that one, with its cache.{note}"))
 }
 
 async fn share(visit: Visit, Path(registry_id): Path<u64>) -> Result {
     let upstream_id = visit.form.parsed("upstream_id").ok_or_else(PageError::not_found)?;
-    let fields = SharedLinkFields {
-        common: LinkFields { registry_id, upstream_id },
-        open_shared_upstreams: visit.form.parsed("open_shared_upstreams"),
-    };
-    visit.api.call(v1::CREATE_LINK.fields(&fields)).await?;
+    visit.link_upstream(registry_id, upstream_id).await?;
     visit.done(&format!("/ui/registries/{registry_id}"), "The upstream was added, and is asked last.")
 }

@@ -26,7 +26,8 @@ const CERTIFICATE: usize = 1;
 const REGISTRY: usize = 2;
 const SIGN_IN: usize = 3;
 const LAYERS: usize = 4;
-/// The API names this setting if it has withheld the password.
+/// The API's error contains this text if the password was not sent because the upstream's token service is at another
+/// host.
 const TOKEN_HOST: &str = "`token_host`";
 
 #[derive(Default, Template)]
@@ -43,7 +44,7 @@ pub struct TestResult {
     time: String,
 }
 
-impl askama::filters::HtmlSafe for TestResult {}
+html_safe!(TestResult);
 
 #[derive(Template)]
 #[template(
@@ -108,13 +109,14 @@ impl TestResult {
         Form { values: values.clone(), error: self.refusal.clone().or(refused) }
     }
 
-    /// The answer to the automatic test. It also replaces the headline, which may tell of an earlier test.
+    /// The HTML fragment that answers a test which htmx has started in the background. It also replaces the headline,
+    /// which may still describe an earlier test.
     pub fn update(&self, name: &str) -> Result {
         Ok(Html(TestUpdate { headline: self.headline(name), test: self }.render()?).into_response())
     }
 
-    /// The steps with their numbers. Plain HTTP has no certificate, unless it redirects to one that fails. Layers are tested
-    /// only after a pull.
+    /// The steps to show, with their indexes. The certificate step is omitted for plain HTTP, unless a redirect led to
+    /// a refused certificate. The layer step is shown only if a layer was tested, which requires an earlier pull.
     fn steps(&self) -> Vec<(usize, [&'static str; 3])> {
         let has_certificate = !self.is_plain_http || self.passed == Some(CERTIFICATE);
         let applies = |step: usize| match step {
@@ -151,7 +153,8 @@ impl TestResult {
     }
 }
 
-/// Tests an upstream that was saved in spite of a failed test. Only a failure of stored settings is recorded, and shown by all pages.
+/// Tests an upstream again after it was saved in spite of a failed test. Only a failure with the stored settings is
+/// recorded, so this second test makes the failure appear on all pages.
 pub async fn test_saved(visit: &Visit, id: u64) {
     drop(visit.api.call(v4::TEST_UPSTREAM.id(id).fields(&ConnectionTestFields::default())).await);
 }
@@ -167,7 +170,8 @@ fn facts(visit: &Visit, details: &ConnectionDetails) -> [String; 5] {
     ]
 }
 
-/// The API reports an answer of the upstream as `401 - Unauthorized`.
+/// The number of steps that passed before `error`. The API reports an HTTP error of the upstream in the form
+/// `401 - Unauthorized`.
 fn steps_before(error: &str) -> usize {
     match error.split_once(" - ").and_then(|(status, _)| status.parse::<u16>().ok()) {
         _ if error.starts_with(LAYERS_BLOCKED) => LAYERS,

@@ -1,4 +1,4 @@
-//! An upstream: whether its connection works, and its settings.
+//! The page of an upstream. It shows whether the connection works, and has the form for the upstream's settings.
 
 mod add;
 mod connection_test;
@@ -18,7 +18,7 @@ use self::pull_limit::PullLimitSection;
 pub use self::rules::RuleText;
 use super::upstream_health::{UpstreamHealth, UpstreamTable};
 use crate::api::List;
-use crate::components::{Excerpt, Form, Prose};
+use crate::components::{Form, Pager, Prose};
 use crate::error::{PageError, Result};
 use crate::format;
 use crate::visit::Visit;
@@ -40,10 +40,10 @@ fn address(id: u64) -> String {
 #[template(path = "upstreams/list.html")]
 struct UpstreamList {
     total: usize,
-    /// Whether `failing` counts all upstreams.
+    /// Whether all upstreams were read. If not, the number in `failing` may be too low.
     is_complete: bool,
     failing: usize,
-    rows: Excerpt,
+    rows: Pager,
     upstreams: UpstreamTable,
 }
 
@@ -51,7 +51,7 @@ async fn list(visit: Visit) -> Result {
     let mut all = List::read(&visit.api, v1::LIST_UPSTREAMS.unfiltered()).await?;
     all.entries.sort_by_key(|upstream| upstream.failure.is_none());
     let failing = all.entries.iter().filter(|upstream| upstream.failure.is_some()).count();
-    let rows = Excerpt::page("/ui/upstreams", &visit.query, "page", all.total);
+    let rows = Pager::page("/ui/upstreams", &visit.query, "page", all.total);
     let shown = all.rows(&visit.api, rows.range()).await?;
     let upstreams = UpstreamTable { rows: UpstreamHealth::of(&visit, shown).await };
     visit
@@ -63,7 +63,7 @@ async fn list(visit: Visit) -> Result {
 struct UpstreamPage<'a> {
     visit: &'a Visit,
     upstream: &'a FullUpstream,
-    /// The registries that use it, and whether the visitor may change each.
+    /// The registries that use the upstream, and whether the visitor may change each.
     registries: Vec<(FullRegistry, bool)>,
     may_change: bool,
     headline: String,
@@ -106,7 +106,7 @@ async fn render(visit: &Visit, upstream: &FullUpstream, form: Form, test: TestRe
     };
     let used_by = |registry: FullRegistry| {
         let may_change = visit.may_change(registry.common.group_id);
-        let is_used = registry.registry_upstreams.iter().any(|link| link.upstream_id == upstream.common.id);
+        let is_used = registry.link_to(upstream.common.id).is_some();
         is_used.then_some((registry, may_change))
     };
     let registries = visit.registries().await?.into_iter().filter_map(used_by).collect();
@@ -115,7 +115,8 @@ async fn render(visit: &Visit, upstream: &FullUpstream, form: Form, test: TestRe
         .page(name, &UpstreamPage { visit, upstream, registries, may_change, headline, remark, form, test, pull_limit })
 }
 
-/// Tests the connection, or saves. A changed connection is tested first, unless the visitor has seen that test fail.
+/// Handles the form of an upstream, which either tests the connection or saves the settings. A new URL or new
+/// credentials are tested before they are saved, unless the visitor has already seen that test fail.
 async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
     let upstream = visit.upstream(id).await?;
     let form = &visit.form;

@@ -1,4 +1,5 @@
-//! What is left of the pull limit of an upstream, and which accounts used it.
+//! The section of an upstream's page that shows how many pulls its rate limit still allows, and which accounts have
+//! used it.
 
 use askama::Template;
 use roadstead_api::{FullUpstream, ManifestDownloads, TrafficFilter, v1};
@@ -13,11 +14,12 @@ const ACCOUNTS_SHOWN: usize = 10;
 #[template(path = "upstreams/pull_limit.html")]
 pub struct PullLimitSection {
     left: PullsLeft,
-    /// Empty if the statistics cannot be read.
+    /// The accounts whose manifest downloads have used the upstream's rate limit. Empty if the statistics cannot be
+    /// read.
     accounts: Vec<ManifestDownloads>,
 }
 
-impl askama::filters::HtmlSafe for PullLimitSection {}
+html_safe!(PullLimitSection);
 
 impl PullLimitSection {
     /// `None` if the upstream reports no limit.

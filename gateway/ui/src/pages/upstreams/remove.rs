@@ -3,7 +3,7 @@
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::post;
-use roadstead_api::{FullUpstream, GroupName, StorageQuery, v1, v4};
+use roadstead_api::{GroupName, StorageQuery, Upstream, v1, v4};
 
 use super::address;
 use crate::components::Question;
@@ -23,20 +23,18 @@ async fn remove(visit: Visit, Path(id): Path<u64>) -> Result {
     let name = &upstream.common.name;
     let registry = visit.registry(visit.form.parsed("registry").ok_or_else(PageError::not_found)?).await?;
     visit.check_may_change(registry.common.group_id)?;
-    let link =
-        registry.registry_upstreams.iter().find(|link| link.upstream_id == id).ok_or_else(PageError::not_found)?;
+    let link = registry.link_to(id).ok_or_else(PageError::not_found)?;
     let undo = if visit.is_foreign(&upstream) {
         "It belongs to another group, so only an admin can add it again."
     } else {
         "Its settings and its cache stay, so it can be added again."
     };
-    let question = Question {
-        title: format!("Remove “{name}” from “{}”?", registry.common.name),
-        consequence: format!("Images that only it has can no longer be pulled from this registry. {undo}"),
-        keep: "Keep it",
-        back: address(id),
-        typed: Some(name.clone()),
-    };
+    let question = Question::new(
+        format!("Remove “{name}” from “{}”?", registry.common.name),
+        format!("Images that only it has can no longer be pulled from this registry. {undo}"),
+        address(id),
+    )
+    .must_type(name);
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
@@ -44,32 +42,32 @@ async fn remove(visit: Visit, Path(id): Path<u64>) -> Result {
     visit.done(&format!("/ui/registries/{}", registry.common.id), format!("“{name}” was removed."))
 }
 
-/// A sentence if the upstream is shared, or else nothing.
-async fn other_groups(visit: &Visit, upstream: &FullUpstream) -> Result<&'static str> {
+/// Reads an upstream, and fails unless the visitor may change it. Also returns a warning if registries of other groups
+/// use the upstream, or else an empty text.
+async fn changeable(visit: &Visit, id: u64) -> Result<(Upstream, &'static str)> {
+    let upstream = visit.upstream(id).await?;
+    visit.check_may_change(upstream.common.group_id)?;
     let registries = visit.registries().await?;
     let is_own =
         |id| registries.iter().any(|one| one.common.id == id && one.common.group_id == upstream.common.group_id);
     let is_shared = upstream.registry_upstreams.iter().any(|link| !is_own(link.registry_id));
-    Ok(if is_shared { " Other groups use this upstream too, and their pulls are affected." } else { "" })
+    let warning = if is_shared { " Other groups use this upstream too, and their pulls are affected." } else { "" };
+    Ok((upstream.common, warning))
 }
 
 async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
-    let upstream = visit.upstream(id).await?;
-    let others = other_groups(&visit, &upstream).await?;
-    let upstream = upstream.common;
-    visit.check_may_change(upstream.group_id)?;
+    let (upstream, others) = changeable(&visit, id).await?;
     let query = StorageQuery { group_id: Some(GroupName::Id(upstream.group_id)), group_by: None };
     let storage = visit.api.call(v1::SHOW_STORAGE.fields(&query)).await;
     let used = storage.ok().and_then(|storage| storage.uses.into_iter().find(|used| used.upstream_id == Some(id)));
     let freed =
         used.map(|used| format!("This frees {}. ", format::bytes(used.bytes.saturating_sub(used.shared_bytes))));
-    let question = Question {
-        title: format!("Purge the images of “{}”?", upstream.name),
-        consequence: format!("{}The next pulls download them again.{others}", freed.unwrap_or_default()),
-        keep: "Keep them",
-        back: address(id),
-        typed: None,
-    };
+    let question = Question::new(
+        format!("Purge the images of “{}”?", upstream.name),
+        format!("{}The next pulls download them again.{others}", freed.unwrap_or_default()),
+        address(id),
+    )
+    .cancel_label("Keep them");
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
@@ -78,19 +76,14 @@ async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
 }
 
 async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
-    let upstream = visit.upstream(id).await?;
-    let others = other_groups(&visit, &upstream).await?;
-    let upstream = upstream.common;
-    visit.check_may_change(upstream.group_id)?;
-    let question = Question {
-        title: format!("Delete “{}”?", upstream.name),
-        consequence: format!(
+    let (upstream, others) = changeable(&visit, id).await?;
+    let question = Question::new(
+        format!("Delete “{}”?", upstream.name),
+        format!(
             "Its password, its rules and its cached images are deleted. No registry can deliver images that only it has.{others}"
         ),
-        keep: "Keep it",
-        back: address(id),
-        typed: Some(upstream.name.clone()),
-    };
+        address(id),
+    ).must_type(&upstream.name);
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }

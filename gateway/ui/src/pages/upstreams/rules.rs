@@ -21,7 +21,7 @@ pub fn routes() -> Router {
 pub struct RuleText {
     pub effect: String,
     pub image: ImageName,
-    /// What follows the image in the text of the rule.
+    /// The rest of the rule's text after the image name.
     pub rest: String,
     pub message: String,
 }
@@ -50,7 +50,7 @@ async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
     let upstream = visit.upstream(id).await?;
     visit.check_may_change(upstream.common.group_id)?;
     let form = &visit.form;
-    // The confirmation shows that a name alone is denied.
+    // If only an image name was entered, the rule denies that image. The confirmation page shows the complete rule.
     let text = if form.text("rule").contains(' ') {
         form.text("rule").to_owned()
     } else {
@@ -62,13 +62,9 @@ async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
         reason: form.optional("message").map(|text| text.replace("\r\n", " ")),
         ..Rule::from(&parsed)
     };
-    let question = Question {
-        title: format!("Add the rule “{rule}”?"),
-        consequence: consequence(&visit, &upstream, &rule).await,
-        keep: "Add no rule",
-        back: address(id),
-        typed: None,
-    };
+    let question =
+        Question::new(format!("Add the rule “{rule}”?"), consequence(&visit, &upstream, &rule).await, address(id))
+            .cancel_label("Add no rule");
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
@@ -104,25 +100,25 @@ async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     let upstream = visit.upstream(id).await?;
     visit.check_may_change(upstream.common.group_id)?;
     let rule = visit.form.text("rule");
-    let question = Question {
-        title: format!("Delete the rule “{rule}”?"),
-        consequence: format!("The other rules of “{}” then decide about these images.", upstream.common.name),
-        keep: "Keep it",
-        back: address(id),
-        typed: None,
-    };
+    let question = Question::new(
+        format!("Delete the rule “{rule}”?"),
+        format!("The other rules of “{}” then decide about these images.", upstream.common.name),
+        address(id),
+    );
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
     save(&visit, &upstream, without(&upstream.rules, rule), format!("The rule “{rule}” was deleted.")).await
 }
 
-/// Rules are named by their text, because their positions may have changed since the page was shown.
+/// The rules except the one with this text. Rules are identified by their text, because their positions may have
+/// changed since the page was shown.
 fn without(rules: &[Rule], text: &str) -> Vec<Rule> {
     rules.iter().filter(|rule| rule.to_string() != text).cloned().collect()
 }
 
-/// Replaces the rules, unless the upstream has changed since it was read.
+/// Saves the upstream's new rules. If the upstream was changed after `read` was fetched, nothing is saved, and a notice
+/// says so.
 async fn save(visit: &Visit, read: &FullUpstream, rules: Vec<Rule>, notice: String) -> Result {
     let id = read.common.id;
     let list = RuleList { rules, if_updated_at: Some(read.common.updated_at.clone()) };

@@ -1,16 +1,17 @@
-//! The form's values from an upstream, and the fields of the API from the form (pure).
+//! Converts an upstream to the values of its form, and a submitted form to the fields of an API request. Does no I/O.
 
 use roadstead_api::spec::{Field, FieldKind, upstream_settings};
 use roadstead_api::{
     AuthFields, AuthMethod, ConnectionFields, FullUpstream, KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec,
 };
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::time::{DAY, HOUR};
 use serde_json::{Map, Value, json};
 
 use crate::components::Form;
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
-use crate::format::{self, DAY, HOUR};
+use crate::format;
 
 pub const ON_ERROR: &[(&str, &str)] = &[
     ("stop", "The pull fails – safe: another upstream could have a different image of the same name"),
@@ -29,17 +30,18 @@ pub const AUTH: &[(&str, &str)] = &[
     ("azure", "Azure, for Container Registry"),
 ];
 
-/// The settings that the form shows without "More settings".
+/// The upstream settings that the form always shows. The others are in the collapsed section "More settings".
 const MAIN_SETTINGS: [&str; 3] = ["cache_validity_seconds", "owns", "on_error"];
-/// The one list that is written in one line, with commas.
+/// The only list setting that is entered on one line with commas. Other lists have one item per line.
 const OWNS: &str = "owns";
 
-/// The settings of the form. The rules have a section of their own.
+/// The upstream settings that have a form field. The allow and deny rules are left out, because the page edits them
+/// separately.
 fn settings() -> impl Iterator<Item = &'static Field> {
     upstream_settings().filter(|field| !matches!(field.kind, FieldKind::Objects(_)))
 }
 
-/// Whether a field that is folded away has an error.
+/// Whether a field in the form's collapsed section "More settings" has an error.
 pub fn has_folded_error(form: &Form) -> bool {
     let mut folded = settings().map(|field| field.name.as_str()).filter(|name| !MAIN_SETTINGS.contains(name));
     folded.any(|name| form.refuses_any(&[name]))
@@ -49,7 +51,7 @@ pub fn defaults() -> Fields {
     settings().fold(Fields::default(), |values, field| values.with(&field.name, text(field, &field.default)))
 }
 
-/// The values for a common registry.
+/// The initial form values for a well-known upstream registry, such as Docker Hub.
 pub fn defaults_of(known: &KnownRegistry) -> Fields {
     let own = json!({ "auth": known.auth, "host_only": known.host_only, "hardened": known.hardened });
     let url = if known.is_cloud() { "" } else { known.url };
@@ -59,7 +61,7 @@ pub fn defaults_of(known: &KnownRegistry) -> Fields {
     })
 }
 
-/// The common registry that a form is for.
+/// The well-known upstream registry, such as Docker Hub or Amazon ECR, that the form was filled in for.
 pub fn known(form: &Form) -> Option<&'static KnownRegistry> {
     let of_cloud =
         KNOWN_REGISTRIES.iter().find(|known| known.is_cloud() && known.auth.name() == form.values.text("auth"));
@@ -106,7 +108,8 @@ pub fn password_hint(is_stored: bool) -> &'static str {
     }
 }
 
-/// The usual durations, and the one that the form has.
+/// The options of the duration field `name`: common durations, the field's current value, and 0 seconds. The argument
+/// `zero` is the label for 0 seconds.
 pub fn durations(form: &Form, name: &str, zero: &str) -> Vec<(u64, String)> {
     let mut seconds: Vec<u64> = [HOUR, DAY, 7 * DAY, 30 * DAY].iter().map(|span| span.as_secs()).collect();
     seconds.extend(form.values.parsed::<u64>(name).filter(|own| *own > 0));
@@ -116,7 +119,8 @@ pub fn durations(form: &Form, name: &str, zero: &str) -> Vec<(u64, String)> {
     seconds.into_iter().map(|seconds| (seconds, format::span(seconds))).chain([(0, zero.to_owned())]).collect()
 }
 
-/// What differs from the stored connection. An empty password keeps the stored one, and an empty user name removes both.
+/// The URL and credentials of the form, as far as they differ from the stored ones. An empty password keeps the stored
+/// password, and an empty user name removes the credentials.
 pub fn connection(form: &Fields, stored: Option<&FullUpstream>) -> ConnectionFields {
     let url = match form.text("url") {
         url if url.is_empty() || url.contains("://") => url.to_owned(),
@@ -125,11 +129,12 @@ pub fn connection(form: &Fields, stored: Option<&FullUpstream>) -> ConnectionFie
     let token_host = form.optional("token_host");
     let has_moved = stored
         .is_none_or(|stored| stored.common.url != url || (token_host.is_some() && token_host != stored.token_host));
-    // A typed password is sent with the address of its form, because the stored address may change meanwhile.
+    // A newly typed password is always submitted together with the URL that the form showed. Otherwise it could end up
+    // with another URL that was saved in the meantime.
     let url = Some(url).filter(|_| form.has("password") || has_moved);
     let username = form.optional("username");
     let stored_username = stored.and_then(|stored| Some(stored.common.username.as_ref()?.trim().replace("\r\n", "\n")));
-    // Stored credentials are not sent to a new address, so both parts are needed then.
+    // The stored password is never sent to a new URL, so a change of the URL needs both user name and password again.
     let keeps_password = !form.has("password") && url.is_none() && username.is_some() && stored_username.is_some();
     if !form.has("password") && url.is_none() && username == stored_username {
         return ConnectionFields::default();
@@ -138,7 +143,9 @@ pub fn connection(form: &Fields, stored: Option<&FullUpstream>) -> ConnectionFie
     ConnectionFields { url, username: Some(username.unwrap_or_default()), password }
 }
 
-/// Only changes are sent: an admin who sends `stands_for` or `hardened` approves them for other groups.
+/// Converts a submitted form to an API request. For an existing upstream, unchanged settings are left out. This matters
+/// because the API takes some settings (`stands_for`, `hardened`) as approved for other groups whenever an admin sends
+/// them.
 pub fn fields(form: &Fields, stored: Option<&FullUpstream>) -> Result<UpstreamSpec> {
     let reported = json!(stored);
     let mut changes = Map::new();
@@ -160,7 +167,7 @@ pub fn fields(form: &Fields, stored: Option<&FullUpstream>) -> Result<UpstreamSp
     let mut spec = UpstreamSpec::from_values(changes).map_err(PageError::internal)?;
     spec.common.connection = connection(form, stored);
     if spec.auth.auth.is_some() {
-        // A new method resets the fields that belong to it.
+        // The API resets the fields of the authentication method when the method changes, so all of them are sent.
         spec.auth = auth(form);
     }
     spec.common.name = Some(form.text("name").to_owned());

@@ -1,6 +1,6 @@
 //! The time limit of a request to an upstream.
 
-pub mod preparation;
+pub mod slow_proxy_wait;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,16 +15,19 @@ use url::Url;
 
 use crate::error::UpstreamFault;
 use crate::requests::concurrency_limits::QUEUE_TIMEOUT;
-use crate::requests::named_host::host_of;
+use crate::requests::host_in_errors::host_of;
 
-/// How much later than its deadline a request may notice it. Two timers for the same time fire in any order.
+/// Added to the timeout of an outer operation, so that the requests inside it time out first. Without a margin, their
+/// timers and the outer one would expire at the same instant, and could fire in any order.
 const TIMER_MARGIN: Duration = Duration::from_millis(50);
 
-/// The time limit of a request for some clients. It stands still while the request waits for its turn in this gateway,
-/// because that time is not the upstream's.
+/// The time limit of an upstream request, and the clients that wait for it. The clock stops while the request is queued
+/// in this gateway, because the upstream is not responsible for that time.
 #[derive(Debug, Clone)]
 pub struct Deadline {
-    /// The end, without the delay since `delay_before`.
+    /// The instant at which the deadline was first set to expire. Time spent in queues and explicit extensions postpone
+    /// the actual expiry. `delay_before` is the part of that time from before this deadline was created, and does not
+    /// count.
     until: Instant,
     total: Duration,
     delay_before: Duration,
@@ -35,11 +38,11 @@ pub struct Deadline {
 #[derive(Debug, Default)]
 struct Waits {
     past: Duration,
-    /// When the current wait began.
+    /// When the request entered the queue that it is waiting in. `None` while it is not queued.
     since: Option<Instant>,
-    /// The time that [`Deadline::renew`] has added.
+    /// The total time by which [`Deadline::renew`] has extended the deadline.
     extension: Duration,
-    /// The host that was asked last.
+    /// The host that the latest HTTP request was sent to. A timeout error names it.
     host: Option<String>,
 }
 
@@ -48,13 +51,13 @@ impl Waits {
         self.past + self.since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
     }
 
-    /// How far the deadline has moved.
+    /// How far the deadline has been postponed: the time spent in queues, plus explicit extensions.
     fn delay(&self, now: Instant) -> Duration {
         self.total(now) + self.extension
     }
 }
 
-/// Ends a wait on drop.
+/// Exists while a request is queued, which stops its deadline's clock. Dropping the guard restarts the clock.
 struct QueuedGuard<'a>(&'a Deadline);
 
 impl Drop for QueuedGuard<'_> {
@@ -68,21 +71,28 @@ impl Drop for QueuedGuard<'_> {
 impl Deadline {
     /// A deadline after `total` from now, for a request that waits in no queue.
     pub fn after(total: Duration) -> Self {
-        Self::of(&Requesters::new(Requester::background(GroupId(0))), total)
+        Self::of_one(Requester::background(GroupId(0)), total)
     }
 
-    /// A deadline after `total` from now, for a request that these clients wait for.
+    /// A deadline after `total` from now, for an upstream request on behalf of the single client `requester`.
+    pub fn of_one(requester: Requester, total: Duration) -> Self {
+        Self::of(&Requesters::new(requester), total)
+    }
+
+    /// A deadline after `total` from now, for an upstream request whose result several clients (`requesters`) may
+    /// share.
     pub fn of(requesters: &Requesters, total: Duration) -> Self {
         let until = Instant::now() + total;
         Self { until, total, delay_before: Duration::ZERO, queued: Arc::default(), requesters: requesters.clone() }
     }
 
-    /// The client that the request is counted for.
+    /// The client that caused the upstream request. Statistics attribute the request to this client.
     pub fn initiator(&self) -> Requester {
         self.requesters.initiator()
     }
 
-    /// A deadline after half of the remaining time, for an upstream that is asked before another one.
+    /// A deadline that expires after half of the remaining time. The other half is left for a fallback, such as the
+    /// next upstream.
     #[must_use]
     pub fn half(&self) -> Self {
         let now = Instant::now();
@@ -90,7 +100,8 @@ impl Deadline {
         Self { until: now + total, total, delay_before: self.queued.lock().delay(now), ..self.clone() }
     }
 
-    /// A slightly later deadline, for work that contains requests with this one. They then report their own timeouts.
+    /// A slightly later deadline, for an outer operation whose inner requests use `self`. The inner requests then time
+    /// out first, and report their own, more specific errors.
     #[must_use]
     pub fn with_margin(&self) -> Self {
         self.later(TIMER_MARGIN)
@@ -100,7 +111,7 @@ impl Deadline {
         Self { until: self.until + by, ..self.clone() }
     }
 
-    /// Gives the request its whole time again, as far as all renewals together add at most `most`.
+    /// Restarts the time limit. All renewals together extend it by at most `most`.
     fn renew(&self, most: Duration) {
         let used = self.total.saturating_sub(self.remaining());
         let mut waits = self.queued.lock();
@@ -122,12 +133,12 @@ impl Deadline {
         (self.until + self.queued.lock().delay(now).saturating_sub(self.delay_before)).saturating_duration_since(now)
     }
 
-    /// Notes the host whose response is awaited from now on.
+    /// Remembers the host of `url` as the one being waited for, so that a timeout error can name it.
     pub(crate) fn waits_for(&self, url: &Url) {
         self.queued.lock().host = Some(host_of(url));
     }
 
-    /// The host that was asked last.
+    /// The host that the latest HTTP request under this deadline was sent to.
     pub(crate) fn host(&self) -> Option<String> {
         self.queued.lock().host.clone()
     }
@@ -148,11 +159,12 @@ impl Deadline {
         &'a self,
         work: impl Future<Output = T> + 'a,
     ) -> impl Future<Output = Result<T, UpstreamFault>> + 'a {
-        // Boxed outside of the `async` block, which would otherwise keep room for it twice. Thousands of requests may wait.
+        // Boxed outside of the `async` block, which would otherwise reserve space for the future twice. Thousands of
+        // requests may wait.
         let mut work = Box::pin(work);
         async move {
             loop {
-                // The deadline may have moved when this time is over.
+                // The deadline may move while this timer runs, so it is checked again when the timer fires.
                 match tokio::time::timeout(self.remaining(), &mut work).await {
                     Ok(result) => return Ok(result),
                     Err(_) if self.remaining().is_zero() => return Err(self.over()),
@@ -162,7 +174,8 @@ impl Deadline {
         }
     }
 
-    /// Waits until one of the clients may send a request to a source.
+    /// Waits until the concurrency limits allow a request to the upstream account `source`. The request is queued for
+    /// each client that needs its result, and proceeds as soon as one of them is served.
     ///
     /// # Errors
     /// [`UpstreamFault::QueueFull`] if that takes too long.
@@ -170,7 +183,8 @@ impl Deadline {
         self.queue(|requester| requests.take(requester, source)).await
     }
 
-    /// Waits for the first slot that one of the clients gets.
+    /// Calls `take` for each client that needs this request's result, and returns the first concurrency slot that one
+    /// of them obtains. The deadline's clock stops during the wait.
     ///
     /// # Errors
     /// [`UpstreamFault::QueueFull`] if that takes too long.

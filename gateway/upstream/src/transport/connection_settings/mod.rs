@@ -1,7 +1,7 @@
 //! Connection settings by origin: trusted authorities, client certificate and HTTP version. All values are validated.
 //!
-//! These settings belong to the process and apply by origin, not by upstream. Redirects and token realms lead to
-//! origins that no upstream names, and what one origin is shown (above all a client certificate) is never shown to
+//! These settings belong to the process and apply by origin, not by upstream, because redirects and token realms lead
+//! to origins that no upstream names. A client certificate that is configured for one origin is never presented to
 //! another.
 
 use std::fmt;
@@ -21,7 +21,7 @@ const UPSTREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Transport {
     /// Certificate authorities that are trusted for all origins, besides those of the system.
     pub authorities: Option<Certificates>,
-    /// Settings of single origins.
+    /// The TLS and HTTP settings that apply only to particular origins.
     pub connections: Vec<OriginConnection>,
     /// Which addresses may be connected to.
     pub network: NetworkPolicy,
@@ -41,25 +41,26 @@ impl Default for Transport {
 }
 
 impl Transport {
-    /// The same settings for any address. For connections that only an administrator can configure.
+    /// Removes the restrictions of the network policy. Only for connections that an administrator configures.
     #[must_use]
     pub fn to_any_address(self) -> Self {
         Self { network: NetworkPolicy::open(), ..self }
     }
 }
 
-/// The settings of one origin.
+/// The TLS and HTTP settings for connections to one host and port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OriginConnection {
     pub host: ConnectionHost,
     pub settings: ConnectionSettings,
-    /// With a client certificate, only upstreams of these groups may connect to the origin.
+    /// If the settings include a client certificate, only upstreams of these groups may connect to the origin.
     pub groups: Vec<GroupId>,
 }
 
 impl OriginConnection {
-    /// Whether a request for an upstream of `group` is refused. It is not sent without the certificate instead, because upstreams with
-    /// the same address and account share their content.
+    /// Whether `group` may not use this origin's client certificate. The group's request is then refused. It is not
+    /// sent without the certificate either: upstreams with the same URL and account share cached content, including
+    /// what was fetched with the certificate.
     pub(super) fn refuses(&self, url: &Url, group: GroupId) -> bool {
         self.settings.identity.is_some() && self.host.is_host_of(url) && !self.groups.contains(&group)
     }
@@ -68,7 +69,7 @@ impl OriginConnection {
 /// Connection settings of an origin. Two origins with equal settings share a client.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConnectionSettings {
-    /// Certificate authorities that are trusted besides those for all origins.
+    /// Certificate authorities that are trusted for this origin, in addition to the globally trusted ones.
     pub authorities: Option<Certificates>,
     /// Client certificate for servers that ask for one.
     pub identity: Option<ClientIdentity>,
@@ -76,10 +77,10 @@ pub struct ConnectionSettings {
     pub http: HttpVersion,
 }
 
-/// A host with an optional port. Without one, it stands for the default ports of URLs.
+/// A host with an optional port. Without a port, it matches ports 443 and 80.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectionHost {
-    /// In the form that URLs use: lower case, and an IPv6 address in brackets.
+    /// The host name or IP address in the form that URLs use: lower case, and an IPv6 address in brackets.
     name: String,
     port: Option<u16>,
 }
@@ -90,11 +91,6 @@ pub struct ConnectionHost {
 pub struct ConnectionHostError;
 
 impl ConnectionHost {
-    /// The host in the form that URLs use.
-    pub fn name(&self) -> &str {
-        &self.name
-    }
-
     /// The port, or the default ports of URLs if none is given.
     pub fn ports(&self) -> impl Iterator<Item = u16> + use<> {
         let (configured, defaults) = match self.port {
@@ -109,7 +105,7 @@ impl ConnectionHost {
         url.host_str() == Some(&*self.name) && self.ports().any(|port| url.port_or_known_default() == Some(port))
     }
 
-    /// Whether an origin belongs to both.
+    /// Whether the two have a host and port in common.
     pub fn overlaps(&self, other: &Self) -> bool {
         self.name == other.name && self.ports().any(|port| other.ports().any(|other_port| port == other_port))
     }

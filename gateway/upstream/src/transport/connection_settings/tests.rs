@@ -17,7 +17,7 @@ fn hosts_have_the_same_form_as_in_urls() {
         ("[::1]:5000", "[::1]", &[5000]),
     ] {
         let host = host(text);
-        assert_eq!((host.name(), host.ports().collect::<Vec<_>>()), (name, ports.to_vec()), "{text}");
+        assert_eq!((host.name.as_str(), host.ports().collect::<Vec<_>>()), (name, ports.to_vec()), "{text}");
     }
     for text in [
         "",
@@ -52,7 +52,7 @@ proptest! {
         prop_assert_eq!(host.to_string().parse(), Ok(host.clone()), "{:?}", text);
         prop_assert!(!text.contains(['/', '@', '?', '#', '\\', ' ', '\n']), "{:?}", text);
         let url = Url::parse(&format!("https://{text}/v2/")).expect("a URL");
-        prop_assert_eq!(url.host_str(), Some(host.name()));
+        prop_assert_eq!(url.host_str(), Some(host.name.as_str()));
         prop_assert!(host.ports().any(|port| Some(port) == url.port_or_known_default()), "{:?}", text);
         prop_assert!(host.overlaps(&host));
     }

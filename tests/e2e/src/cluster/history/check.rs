@@ -190,7 +190,9 @@ impl<'a, V: Eq + Hash + Clone> Register<'a, V> {
             if reads.is_empty() {
                 return next;
             }
-            reads.into_iter().for_each(|index| state.append(index));
+            for index in reads {
+                state.append(index);
+            }
         }
     }
 

@@ -64,7 +64,9 @@ fn executed(steps: &[Step]) -> Vec<Operation<u64>> {
 
 fn history_of_one_key(operations: &[Operation<u64>]) -> History<u8, u64> {
     let mut history = History::default();
-    operations.iter().cloned().for_each(|operation| history.push(0, operation));
+    for operation in operations.iter().cloned() {
+        history.push(0, operation);
+    }
     history
 }
 
@@ -192,7 +194,9 @@ fn ten_thousand_writes_are_checked() {
         steps[draw(keys) as usize].push(step);
     }
     for (key, steps) in steps.iter().enumerate() {
-        executed(steps).into_iter().for_each(|operation| history.push(key, operation));
+        for operation in executed(steps) {
+            history.push(key, operation);
+        }
     }
     assert!(history.acknowledged() > 8_500 && history.unknown() > 800);
     let began = Instant::now();

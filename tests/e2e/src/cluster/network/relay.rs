@@ -91,8 +91,8 @@ impl Relays {
     /// Resets every direction to its initial state.
     pub(crate) fn remove_faults(&self) {
         let links = self.shared.links.lock();
-        links.values().for_each(|link| {
+        for link in links.values() {
             link.send_replace(LinkState::default());
-        });
+        }
     }
 }

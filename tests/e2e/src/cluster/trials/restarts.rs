@@ -144,7 +144,9 @@ async fn a_snapshot_restores_a_cluster_that_has_lost_all_nodes() {
     restore.args(["--data-dir", &data]);
     run(&mut restore);
     let World { nodes, network, sandbox, .. } = &mut world;
-    nodes.iter_mut().for_each(|node| node.start(sandbox, network));
+    for node in nodes.iter_mut() {
+        node.start(sandbox, network);
+    }
     world.until_leader_elected().await;
     for number in 1..3 {
         let address = world.nodes[number].address.to_string();

@@ -1,4 +1,5 @@
-//! What pins, cooldowns and warnings do to the pull that is explained. A pull decides by the same functions.
+//! Explains how rules affect a pull: pins (which fix a tag to a digest), cooldowns (which hold back new digests) and
+//! warnings. Real pulls use the same decision functions.
 
 use roadstead_access::authorization::{Denial, Permit};
 use roadstead_api::{DecidingRule, Rule, RuleOutcome, TagDigest};
@@ -13,7 +14,7 @@ use roadstead_proto::records::story::Step;
 #[derive(Default)]
 pub(super) struct ByRules {
     pub(super) outcome: RuleOutcome,
-    /// Set if a rule selects the digest.
+    /// The digest that a rule serves for the tag, if a rule chooses one.
     pub(super) digest: Option<Digest>,
     pub(super) is_pinned: bool,
     pub(super) denial: Option<Denial>,
@@ -21,7 +22,8 @@ pub(super) struct ByRules {
 }
 
 impl ByRules {
-    /// `history` is that of the tag at `upstream`.
+    /// The effect of the rules on a pull by tag. `history` lists the digests that the tag has had at `upstream`, the
+    /// newest first.
     pub(super) fn of_tag(permit: &Permit, tag: &Tag, upstream: Option<UpstreamId>, history: &[SeenDigest]) -> Self {
         let rules = permit.rules();
         let chosen = rules.choose(tag, history);

@@ -1,6 +1,6 @@
-//! The upstreams whose cache an explanation must not show.
+//! Finds the upstreams of other groups whose cached content must not appear in the explanation of a pull.
 
-use roadstead_base::metadata::snapshot::RegistryView;
+use roadstead_metadata::snapshot::RegistryView;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::day::Day;
 use roadstead_proto::image::name::{Reference, RepositoryName};
@@ -10,11 +10,13 @@ use roadstead_proto::records::statistics::{Series, StatisticsQuery};
 use crate::call::DiagnosisCall;
 use crate::error::ApiError;
 
-/// For how many days a group sees what is cached of an image that it pulled through an upstream of another group.
+/// A group may see the cache state of an image at another group's upstream only if it has pulled that image itself
+/// within this many days.
 const OWN_PULLS_OF_DAYS: u32 = 30;
 
-/// The upstreams of other groups from which the caller's group has not pulled the image in the last days. What is cached of them
-/// would show which images the other groups use.
+/// Returns the upstreams whose cache state for this image must be hidden from the caller. These belong to other groups,
+/// and the registry's group has not recently pulled the image from them. Showing their state would reveal which images
+/// the other groups use.
 pub(super) async fn hidden_upstreams(
     call: &DiagnosisCall,
     registry: &RegistryView,
@@ -26,7 +28,8 @@ pub(super) async fn hidden_upstreams(
     if hidden.is_empty() {
         return Ok(hidden);
     }
-    // Pulls by digest are only counted for the repository, so they do not show that the group has pulled this one.
+    // For a digest, all upstreams of other groups stay hidden. The statistics do not record which digest was pulled, so
+    // they cannot prove that the caller's group has pulled this one.
     let Some(tag) = reference.tag() else { return Ok(hidden) };
     let today = Day::of(call.common.clock.now());
     let query = StatisticsQuery {
@@ -37,7 +40,7 @@ pub(super) async fn hidden_upstreams(
         ..StatisticsQuery::total(Series::Images, today.before(OWN_PULLS_OF_DAYS).start(), today.after(2).start())
     };
     let mut rows = call.common.meta.statistics(&query, Consistency::Local).await?.rows;
-    // The filter also matches repositories whose name only ends like this one.
+    // The query also matches repositories whose name merely ends with the requested name, so those rows are removed.
     rows.retain(|row| row.repository == repository.as_str());
     hidden.retain(|upstream| rows.iter().all(|row| row.upstream != Some(upstream.0)));
     Ok(hidden)

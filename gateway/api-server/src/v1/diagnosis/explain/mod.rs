@@ -1,5 +1,5 @@
-//! Explains a pull without asking an upstream (X1): where the image would come from, whether the cached copy is fresh,
-//! and who may pull it.
+//! Explains a pull without asking an upstream: where the image would come from, whether the cached copy is fresh, and
+//! who may pull it.
 
 mod by_rules;
 mod hidden_upstreams;
@@ -13,9 +13,9 @@ use roadstead_access::authorization::{self, Denial, Permit, PermitError, PullTar
 use roadstead_api::{
     self as api, DecidingRule, ExplainedUpstream, Explanation, ExplanationQuery, Rule, Time, Verdict, v1,
 };
-use roadstead_base::metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_base::telemetry::steps;
 use roadstead_cache::resolve::PullForecast;
+use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::cache::entry::{ContentAccess, Freshness, TagEntry};
 use roadstead_proto::cache::tag_history::SeenDigest;
 use roadstead_proto::configuration::registry::UpstreamId;
@@ -31,7 +31,7 @@ use self::by_rules::ByRules;
 use self::hidden_upstreams::hidden_upstreams;
 use self::pullers::who_may_pull;
 use self::stored_images::ImageContent;
-use super::recent_pulls::{last_deletion, last_failure};
+use super::last_pull_and_deletion::{last_deletion, last_failure};
 use crate::call::DiagnosisCall;
 use crate::error::ApiError;
 use crate::reply::Reply;
@@ -55,9 +55,9 @@ struct Findings<'a> {
     registry: &'a RegistryView,
     repository: &'a RepositoryName,
     reference: &'a Reference,
-    /// The upstreams that the rules allow, or why there is none.
+    /// The authorisation of the pull, with the upstreams that may be asked, or the rule that denies the pull.
     permit: Result<Permit, Arc<Denial>>,
-    /// Empty for a digest.
+    /// The predicted resolution of the tag. Empty for a pull by digest.
     foreseen: PullForecast,
     hidden: Vec<UpstreamId>,
     /// The upstreams that have delivered the tag.
@@ -68,13 +68,14 @@ struct Findings<'a> {
     image: ImageContent,
 }
 
-/// What is left of a tag that an upstream has delivered.
+/// What the cache still has of a tag that an upstream has delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum TagCopy {
     Cached(Digest),
-    /// Only the tag, without its manifest.
+    /// The tag is recorded, but its manifest is no longer stored.
     Evicted,
-    /// The tag is of an earlier epoch.
+    /// The upstream delivered the tag before its cache was purged or invalidated. There is no usable copy, but the
+    /// record remains so that upstreams later in the lookup order cannot serve the tag.
     Reserved,
 }
 
@@ -86,11 +87,13 @@ async fn explain(
     let reference = named.reference_or_latest();
     let configuration = call.configuration().await?;
     let registry = call.registry(&configuration, registry_id)?;
-    // A pull uses the snapshot of this gateway, so the snapshot must include the configuration above.
+    // Pulls use this gateway's in-memory copy of the configuration. Wait until that copy is as recent as the
+    // configuration that this handler has just read.
     call.common.snapshots.wait_for(configuration.revision).await;
     let snapshot = call.common.snapshots.current();
     let view = snapshot.registries.get(&registry.id).ok_or(ApiError::NotFound)?;
-    // A team and a project both stand for one of their jobs.
+    // The parameter `team` may name a team or a CI project. Either is evaluated as the account of one of its jobs,
+    // `job:<name>`.
     let account = team.map(|team| if team.contains(':') || team == ANONYMOUS { team } else { format!("job:{team}") });
     let (repository, explained, digests) =
         explain_name(&call, &snapshot, view, &snapshot.locate(view, named), account.as_deref()).await?;
@@ -115,7 +118,8 @@ async fn explain(
     Reply::json(&body)
 }
 
-/// Explains the image that a pull of a name gets, as far as that is known. Also returns the digests of the image's parts.
+/// Explains what a pull of `image` would get, without asking an upstream. Also returns the repository name under which
+/// failed pulls are recorded, and the known digests of the image's manifests and blobs.
 async fn explain_name(
     call: &DiagnosisCall,
     snapshot: &Snapshot,
@@ -155,12 +159,12 @@ async fn explain_name(
     let reference =
         &permit.as_ref().ok().and_then(|permit| permit.other_reference(reference)).unwrap_or(reference.clone());
     if let Ok(permit) = &mut permit
-        && let Some(unpinned) = call.services.steering.without_foreign_pin(permit, reference).await
+        && let Some(unpinned) = call.services.pins_and_cooldowns.without_foreign_pin(permit, reference).await
     {
         *permit = unpinned;
     }
     let named = if is_replaced { view.for_host(None).unwrap_or(view) } else { named };
-    // A name with a host concerns only the upstream that serves the host.
+    // If the image name includes a host, only the upstreams that serve this host are explained.
     let asked = permit.as_ref().map(Permit::registry).ok().filter(|asked| asked.is_narrowed).unwrap_or(named);
     let findings = find(call, asked, &repository, reference, permit.clone()).await?;
     let mut explained = findings.explained(call);
@@ -171,7 +175,7 @@ async fn explain_name(
         explained.steps.push(api::Step::foreseen(steps::else_official(official.repository().as_str())));
     }
     let digests = findings.image.digests;
-    // Stories have the name that the client requested.
+    // If a rule replaces the image, the requested name is returned, because failed pulls are recorded under that name.
     Ok((if is_replaced { image.repository.clone() } else { repository }, explained, digests))
 }
 
@@ -199,7 +203,9 @@ async fn find<'a>(
         if let Ok(permit) = &permit {
             foreseen = call.services.resolver.forecast(permit, tag).await;
             foreseen.copy.take_if(|(_, upstream, _)| hidden.contains(upstream));
-            // A hidden upstream that need not be asked would show that another group has asked it.
+            // If the caller may not see the cache of another group's upstream, the explanation always says that this
+            // upstream would be asked. Showing it as skipped would reveal that the other group has already asked it for
+            // this image.
             if foreseen.copy.is_none() {
                 let mut allowed = permit.registry().upstreams.iter().map(|view| view.upstream.id);
                 foreseen.asks = allowed.find(|upstream| hidden.contains(upstream) || foreseen.asks == Some(*upstream));
@@ -210,7 +216,8 @@ async fn find<'a>(
             let Some(entry) = meta.tag_entry(id, repository, tag, Consistency::Local).await? else { continue };
             let content = content_of(entry.digest, vec![id]).await?;
             let is_stored = is_in_a_region(&content) && content.upstreams.iter().any(|at| at.access.is_some());
-            // A manifest that is not stored yet is served from memory.
+            // If a pull would be served from this upstream's cached copy, the tag counts as cached. Its manifest may
+            // still be only in memory, and not yet in the object store.
             let is_served = matches!(foreseen.copy, Some((Freshness::Fresh | Freshness::Stale, by, _)) if by == id);
             let copy = if entry.upstream_epoch != view.upstream.epoch {
                 TagCopy::Reserved
@@ -220,12 +227,15 @@ async fn find<'a>(
                 TagCopy::Evicted
             };
             tagged.push((id, copy));
-            histories.extend(permit.as_ref().is_ok_and(|permit| permit.allows(id)).then_some((id, entry.history)));
+            if permit.as_ref().is_ok_and(|permit| permit.allows(id)) {
+                histories.push((id, entry.history));
+            }
         }
         foreseen.copy.take_if(|(_, upstream, _)| tagged.contains(&(*upstream, TagCopy::Evicted)));
         foreseen.not_here.retain(|upstream| !hidden.contains(upstream));
     }
-    // A copy is stored although a pull asks a higher upstream first.
+    // `foreseen.copy` is `None` if a pull would first have to ask an upstream that has no cached copy. An upstream
+    // later in the lookup order may still have one, and the explanation then shows its digest.
     let first_cached = tagged.iter().find_map(|(upstream, copy)| match copy {
         TagCopy::Cached(digest) if permit.as_ref().is_ok_and(|permit| permit.allows(*upstream)) => Some(*digest),
         _ => None,
@@ -252,7 +262,7 @@ async fn find<'a>(
         let cached_at = content.upstreams.iter().find_map(|at| Some(at.access.as_ref()?.created_at));
         let manifest = SeenDigest { digest: *digest, first_seen_at: cached_at.unwrap_or(permit.rules().now()) };
         let may_hold = hidden.is_empty() && permit.rules().may_hold(manifest.first_seen_at);
-        let tags = if may_hold { call.services.steering.read_tags(permit, manifest).await } else { None };
+        let tags = if may_hold { call.services.pins_and_cooldowns.read_tags(permit, manifest).await } else { None };
         by_rules = ByRules::of_digest(permit, manifest, tags.as_deref());
     }
     let image = match (&permit, digest) {
@@ -284,14 +294,16 @@ impl Findings<'_> {
         self.permit.as_ref().err().map(Arc::as_ref).or(self.by_rules.denial.as_ref())
     }
 
-    /// The first allowed upstream with a content access record for the digest.
+    /// The first allowed upstream that is recorded as having delivered this digest for this repository, with that
+    /// record.
     fn access(&self) -> Option<(UpstreamId, &ContentAccess)> {
         let is_allowed = |id: UpstreamId| self.allowed().iter().any(|view| view.upstream.id == id);
         let mut with_access = self.content.upstreams.iter().filter(|at| is_allowed(at.upstream));
         with_access.find_map(|at| Some((at.upstream, at.access.as_ref()?)))
     }
 
-    /// The caller fills in `image`, `needs_token`, `who_may_pull` and the failures.
+    /// Builds the explanation. The caller fills in its fields `image`, `needs_token` and `who_may_pull`, and the failed
+    /// pulls.
     fn explained(&self, call: &DiagnosisCall) -> Explanation {
         let access = self.access();
         let is_here = is_in_a_region(&self.content);
@@ -313,10 +325,7 @@ impl Findings<'_> {
             registry_id: self.registry.registry.id.0,
             image: String::new(),
             repository: self.repository.to_string(),
-            reference: match self.reference {
-                Reference::Tag(tag) => tag.to_string(),
-                Reference::Digest(digest) => digest.to_string(),
-            },
+            reference: self.reference.to_string(),
             steps: self.steps(freshness, asked_first),
             by_rules: self.by_rules.outcome.clone(),
             refused: self.denial().map(ToString::to_string),
@@ -339,7 +348,7 @@ impl Findings<'_> {
         }
     }
 
-    /// What a pull would do, in the words of its story.
+    /// The steps that a pull would take, worded like the recorded steps of a real pull.
     fn steps(&self, freshness: api::Freshness, asked_first: Option<UpstreamId>) -> Vec<api::Step> {
         if let Some(denial) = self.denial() {
             return vec![api::Step::foreseen(steps::denied(denial))];
@@ -378,9 +387,11 @@ impl Findings<'_> {
         let view = self.registry.upstream(upstream)?;
         let validity =
             call.services.client.validity(view, self.reference.tag()?, entry.checked_at, call.common.clock.now());
-        // Once the upstream no longer has the tag, every pull asks it again.
+        // The copy is fresh until its validity period ends. If the upstream has deleted the tag, freshness ended when
+        // that was noticed, because every pull has asked the upstream since.
         let until = entry.gone_since.or_else(|| (!validity.is_zero()).then(|| entry.checked_at.after(validity)))?;
-        // A new password, or an image that the upstream has deleted, ends the validity early.
+        // A cached copy can become stale early, for example after the upstream's password has changed. `until` may then
+        // still be in the future. That time would be wrong, so it is not shown.
         (freshness == api::Freshness::Fresh || until <= call.common.clock.now()).then(|| until.into())
     }
 

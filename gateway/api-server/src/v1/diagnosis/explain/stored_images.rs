@@ -1,22 +1,24 @@
-//! How much of an image is stored, for X1. A stored manifest says nothing about its layers.
+//! Finds out how much of an image is stored, for the explanation of a pull. A stored manifest does not imply that its
+//! layers are stored.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use roadstead_access::authorization::Permit;
-use roadstead_api::StoredImage;
-use roadstead_base::metadata::snapshot::UpstreamView;
+use roadstead_api::{Platform, StoredImage};
 use roadstead_base::oci::manifest::{self, EntryPlatform};
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::metadata::query::{Consistency, ContentQuery};
 
 use crate::call::DiagnosisCall;
 use crate::error::ApiError;
 
-/// No further manifest is read after this many digests. Each costs a read of the metadata.
+/// No further manifests of an image are read once this many digests were collected. Each digest costs one read from the
+/// metadata store.
 const DIGESTS_MAX: usize = 512;
 
-/// What is known of an image, or of the images of an index.
+/// Which parts of an image are stored. For a multi-platform index, this covers each of its images.
 #[derive(Debug, Default)]
 pub(super) struct ImageContent {
     pub(super) images: Vec<StoredImage>,
@@ -24,7 +26,7 @@ pub(super) struct ImageContent {
     pub(super) digests: Vec<Digest>,
 }
 
-/// Looks up what is stored of the manifest `root` for these upstreams.
+/// Finds out which parts of the image with the manifest digest `root` are stored in the caches of `upstreams`.
 pub(super) async fn look_up(
     call: &DiagnosisCall,
     permit: &Permit,
@@ -51,7 +53,7 @@ pub(super) async fn look_up(
         let Some(view) = stored_for(digest).await? else { continue };
         let Some(manifest) = call.services.resolver.cached_manifest(permit, view, &digest).await else { continue };
         let entries = manifest::index_entries(&manifest.bytes).into_iter();
-        manifests.extend(entries.map(|entry| (entry.digest, entry.platform.as_ref().map(platform_name))));
+        manifests.extend(entries.map(|entry| (entry.digest, entry.platform.map(platform_name))));
         manifests.truncate(DIGESTS_MAX);
         let blobs = manifest::remote_blobs(&manifest.bytes);
         if blobs.is_empty() || blobs.len() > DIGESTS_MAX {
@@ -68,7 +70,6 @@ pub(super) async fn look_up(
     Ok(content)
 }
 
-fn platform_name(EntryPlatform { os, architecture, variant }: &EntryPlatform) -> String {
-    let variant = variant.as_ref().map(|variant| format!("/{variant}")).unwrap_or_default();
-    format!("{os}/{architecture}{variant}")
+fn platform_name(EntryPlatform { os, architecture, variant }: EntryPlatform) -> String {
+    Platform { os, architecture, variant }.to_string()
 }

@@ -1,0 +1,123 @@
+//! Checks of `roadstead doctor` about public registry hosts such as `docker.io`. If clients ask the mirror for a host,
+//! or an image pattern names one, an upstream should serve that host.
+
+use roadstead_api::{AuditQuery, FullRegistry, FullUpstream, RecordBody, Time, UNKNOWN_NAMESPACE, WITHOUT_PATH, v1};
+use roadstead_cli_common::api::{Api, ApiError};
+use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::configuration::registry::RegistryId;
+use roadstead_proto::configuration::rule::ImagePattern;
+use roadstead_proto::configuration::upstream::UpstreamSettings;
+use roadstead_proto::image::namespace::Namespace;
+use roadstead_proto::image::reference::{ImageReference, without_registry};
+use roadstead_proto::limits;
+use roadstead_proto::text::shell_word;
+
+use super::Check;
+use super::Outcome::{Failed, Info};
+use crate::error::ClientError;
+use crate::find::Named as _;
+use crate::names;
+use crate::output::{cell, seconds};
+use crate::runtimes::Address;
+use crate::runtimes::HUB;
+
+/// Maximum number of refused requests to read from the audit log, newest first.
+const REFUSALS_READ: usize = 100;
+
+/// The upstreams of a registry, in no order. Empty if they cannot be read, which another check reports.
+pub(super) async fn upstreams(api: &Api, registry: &FullRegistry) -> Vec<UpstreamSettings> {
+    let all = names::all::<FullUpstream>(api).await;
+    let is_linked =
+        |upstream: &&FullUpstream| registry.registry_upstreams.iter().any(|link| link.upstream_id == upstream.id());
+    all.iter().flat_map(|all| all.iter()).filter(is_linked).filter_map(FullUpstream::naming).collect()
+}
+
+/// Searches the audit log for recent mirror requests that were refused because no upstream serves the requested host,
+/// such as `quay.io`. Reports each host that still has no upstream. Reports nothing if the caller may not read the
+/// audit log.
+pub(super) async fn refused_mirror_requests(api: &Api, registry: &FullRegistry, implies_hub: bool) -> Vec<Check> {
+    let from = Time::from(SystemClock.now().before(limits::FAILURES_SHOWN_FOR)).to_string();
+    let mut records = Vec::new();
+    // Docker Hub is queried separately. Only a limited number of audit records is read, and refusals for other hosts
+    // could otherwise crowd out those for Docker Hub.
+    for error in [&format!("{UNKNOWN_NAMESPACE}{HUB}"), UNKNOWN_NAMESPACE] {
+        let query = AuditQuery {
+            registry_id: Some(registry.id()),
+            error: Some(error.to_owned()),
+            from: Some(from.clone()),
+            ..AuditQuery::default()
+        };
+        match api.list_first(REFUSALS_READ, "read the audit log", v1::LIST_AUDIT_RECORDS.fields(&query)).await {
+            Ok(found) => records.extend(found.into_value()),
+            Err(ApiError::Forbidden { .. } | ApiError::NotFound { .. }) => return Vec::new(),
+            Err(error) => return vec![Check::failed("mirror", &error)],
+        }
+    }
+    let mut known = registry.mirrors.clone();
+    let mut checks = Vec::new();
+    for record in &records {
+        let RecordBody::Pull(pull) = &record.body else { continue };
+        let Some(cause) = pull.error.as_ref().and_then(|error| error.strip_prefix(UNKNOWN_NAMESPACE)) else { continue };
+        // The record counts only if a valid host follows the expected start of the error text. Other errors begin with
+        // the name of an upstream, and a user could choose a name that imitates that start.
+        let Ok(name) = cause.trim_end_matches(WITHOUT_PATH).parse::<Namespace>() else { continue };
+        if known.iter().any(|known| known == name.as_str()) || implies_hub && cause == HUB {
+            continue;
+        }
+        known.push(name.to_string());
+        let says = format!(
+            "clients pull images of {name} past the cache, last {} at {}: no upstream stands for it; add one, or mark a mirror \
+             with `roadstead upstream update NAME --stands-for {}`",
+            cell(&pull.image),
+            seconds(&record.at),
+            shell_word(&name),
+        );
+        // Only a refusal for Docker Hub fails the check. Refusals for other hosts are normal if containerd is
+        // configured to try the mirror for every registry.
+        checks.push(Check::new("mirror", if name.is_docker_hub() { Failed } else { Info }, says));
+    }
+    checks
+}
+
+/// Warns if an upstream has image patterns that seem meant for Docker Hub, such as `docker.io/alpine`, but is not
+/// marked as a mirror of Docker Hub. The patterns then do not match official images such as `library/alpine`.
+pub(super) fn patterns(upstreams: &[UpstreamSettings]) -> Vec<Check> {
+    let is_meant_for_hub = |pattern: &&ImagePattern| {
+        let is_short =
+            UpstreamSettings::implies_hub(upstreams.iter()) && pattern.at(&[Namespace::docker_hub()]).is_some();
+        is_short || pattern.as_str().starts_with("docker.io/")
+    };
+    let warning = |upstream: &UpstreamSettings| {
+        let of_rules = upstream.rules.as_slice().iter().map(|rule| &rule.image);
+        let pattern = of_rules.chain(upstream.owns.patterns()).find(is_meant_for_hub)?;
+        let says = format!(
+            "warning: the pattern `{}` of upstream `{}` matches no official image; if the upstream is a mirror of Docker Hub, set \
+             `--stands-for docker.io`",
+            pattern.as_str(),
+            cell(&upstream.name)
+        );
+        Some(Check::new("patterns", Info, says))
+    };
+    upstreams.iter().filter(|upstream| !upstream.is_docker_hub()).filter_map(warning).collect()
+}
+
+/// Converts the image name of `--pull` to the form that is appended to the virtual registry's path prefix. The returned
+/// flag is true if the name has no host other than Docker Hub's, so that it may be an image of Docker Hub.
+pub(super) fn pulled(
+    name: &str,
+    address: &Address,
+    upstreams: &[UpstreamSettings],
+) -> Result<(String, bool), ClientError> {
+    let image: ImageReference = name.parse().map_err(|_| ClientError::NoImage(name.to_owned()))?;
+    let image =
+        image.with_prefix(|prefix| (prefix == address.path).then_some(RegistryId(address.registry))).unwrap_or(image);
+    let other_host = image.namespace.as_ref().filter(|host| !host.is_docker_hub());
+    if let Some(host) = other_host.filter(|host| !upstreams.iter().any(|upstream| upstream.serves(host))) {
+        return Err(ClientError::UnknownHost(host.clone(), address.registry));
+    }
+    // A host with a port is left out, because a repository path cannot contain a colon.
+    let host =
+        other_host.filter(|host| !host.as_str().contains(':')).map(|host| format!("{host}/")).unwrap_or_default();
+    let suffix = without_registry(name).trim_start_matches(|char| !matches!(char, ':' | '@'));
+    Ok((format!("{host}{}{suffix}", image.repository), other_host.is_none()))
+}

@@ -1,0 +1,149 @@
+//! `roadstead image delete`: removes images from the server's cache.
+
+use std::collections::BTreeSet;
+
+use roadstead_api::entry_id::{entry_id, entry_of_id};
+use roadstead_api::{CacheEntry, CacheEntryQuery, ExplanationQuery, v1, v4};
+use roadstead_cli_common::api::{Api, ApiError};
+use roadstead_cli_common::exit::progress;
+use roadstead_proto::cache::entry::EntryRef;
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::image::name::{Reference, RepositoryName};
+use serde_json::json;
+
+use crate::error::ClientError;
+use crate::find::{self, ImageNames, Named as _};
+use crate::names::Names;
+use crate::output::CommandOutput;
+use crate::shared_upstreams;
+
+pub(crate) async fn delete(
+    api: &Api,
+    images: &[String],
+    registry: Option<String>,
+    say: impl Fn(CommandOutput),
+) -> Result<(), ClientError> {
+    let registry = find::registry_id(api, registry).await?;
+    let image_names = ImageNames::load(api).await?;
+    let mut deleted = Vec::new();
+    let mut missing = Vec::new();
+    let mut ended = Ok(());
+    for image in images.iter().map(|image| api.without_own_host(image)) {
+        let before = deleted.len();
+        ended = delete_image(api, &image_names, registry, image, &mut deleted).await;
+        if ended.is_err() {
+            break;
+        }
+        if deleted.len() == before {
+            let word = image_names.parse(image).filter(|image| image.namespace.is_none());
+            let hint =
+                word.and_then(|word| word.repository.official()).map(|full| format!(" (that of Docker Hub is {full})"));
+            missing.push(format!("{image}{}", hint.unwrap_or_default()));
+        }
+    }
+    if !deleted.is_empty() {
+        let names = Names::of_groups(api).await?.with_upstreams(api).await?;
+        let line = |EntryRef { upstream, repository, reference }| {
+            let tag = reference.tag().map(|tag| format!(":{tag}")).unwrap_or_default();
+            format!("{repository}{tag} of upstream {}\n", names.upstream(upstream.0))
+        };
+        let lines: BTreeSet<String> = deleted.iter().filter_map(|id| entry_of_id(id)).map(line).collect();
+        let text = format!("{}Deleted cache entries: {}.\n", String::from_iter(lines), deleted.len());
+        say(CommandOutput::new(text, json!({ "deleted": deleted })));
+    }
+    ended?;
+    let note = shared_upstreams::note(api).await?;
+    if !note.is_empty() {
+        progress(format_args!("{}", note.trim()));
+    }
+    let not_cached = if note.is_empty() { ClientError::NotCached } else { ClientError::NotCachedInGroup };
+    if missing.is_empty() { Ok(()) } else { Err(not_cached(missing.join(", "))) }
+}
+
+/// Deletes `name` from the cache. `name` is the ID of a cache entry, or an image name. An image is deleted from every
+/// virtual registry, unless `selected` or a prefix in the name picks one. Adds the IDs of the deleted entries to
+/// `deleted`, except for entries that the server removes along with them.
+async fn delete_image(
+    api: &Api,
+    names: &ImageNames<'_>,
+    selected: Option<u64>,
+    name: &str,
+    deleted: &mut Vec<String>,
+) -> Result<(), ClientError> {
+    let action = format!("delete {name}");
+    if entry_of_id(name).is_some() {
+        return delete_entries(api, &action, vec![name.to_owned()], deleted).await;
+    }
+    let image = names.parse(name).ok_or_else(|| ClientError::NoImage(name.to_owned()))?;
+    // The name is resolved in all registries before anything is deleted. Registries share upstreams, so a deletion for
+    // one registry could change what the name resolves to in the next.
+    let mut places = BTreeSet::new();
+    let named = [selected, image.registry.map(|id| id.0)];
+    for registry in names.registries.iter().filter(|registry| named.iter().flatten().all(|id| *id == registry.id())) {
+        let query = ExplanationQuery { registry_id: registry.id(), image: image.to_string(), team: None };
+        let explained = match api.call(&action, v1::EXPLAIN.fields(&query)).await {
+            // No upstream of this registry serves the host in the image name, so there is nothing to delete here.
+            Err(ApiError::Refused { .. }) => continue,
+            explained => explained?,
+        };
+        // The registry's rules may substitute another image, so the repository and tag that would really be served are
+        // deleted.
+        let served = (explained.repository.clone(), explained.reference.clone());
+        places.extend(explained.upstreams.iter().map(|upstream| (UpstreamId(upstream.id), served.clone())));
+    }
+    for (upstream, (repository, reference)) in places {
+        let (Ok(repository), Ok(reference)) = (repository.parse(), reference.parse()) else { continue };
+        let reference = image.reference.is_some().then_some(&reference);
+        let entries = entries(api, &action, upstream, &repository, reference).await?;
+        delete_entries(api, &action, entries, deleted).await?;
+    }
+    Ok(())
+}
+
+/// Returns the IDs of an image's cache entries at one upstream. With a tag or digest, that is a single ID, whose entry
+/// may not exist. Without one, it is all entries of the repository.
+async fn entries(
+    api: &Api,
+    action: &str,
+    upstream: UpstreamId,
+    repository: &RepositoryName,
+    reference: Option<&Reference>,
+) -> Result<Vec<String>, ClientError> {
+    if let Some(reference) = reference.cloned() {
+        return Ok(vec![entry_id(&EntryRef { upstream, repository: repository.clone(), reference })]);
+    }
+    let is_of_image = |entry: &&CacheEntry| {
+        let rest = entry.relative_path.strip_prefix(repository.as_str());
+        rest.is_some_and(|rest| rest.starts_with("/manifests/") || rest.starts_with("/blobs/"))
+    };
+    let mut ids = Vec::new();
+    // Two queries are needed, because the server lists "reserved" tags separately. These are tags that are no longer
+    // cached, but are remembered so that they are not pulled from a later upstream.
+    for reserved in [false, true] {
+        let query = CacheEntryQuery { search: Some(format!("/{repository}/")), reserved: Some(reserved) };
+        let found = match api.list(action, v4::LIST_CACHE_ENTRIES.id(upstream.0).fields(&query)).await {
+            Err(error) if error.is_not_found() => continue,
+            found => found?,
+        };
+        ids.extend(found.iter().filter(is_of_image).map(|entry| entry.id.clone()));
+    }
+    Ok(ids)
+}
+
+async fn delete_entries(
+    api: &Api,
+    action: &str,
+    entries: Vec<String>,
+    deleted: &mut Vec<String>,
+) -> Result<(), ClientError> {
+    for entry in entries {
+        match api.call(action, v4::DELETE_CACHE_ENTRY.id(entry.clone())).await {
+            Ok(_) => deleted.push(entry),
+            // A 404 is ignored: the entry is not cached, was already deleted along with its image, or belongs to
+            // another group.
+            Err(error) if error.is_not_found() => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,261 @@
+//! `roadstead image explain`: shows which upstream an image would come from, whether it is cached, and who may pull it.
+
+use std::fmt::Write as _;
+
+use roadstead_api::{
+    ExplainedUpstream, Explanation, ExplanationQuery, Freshness, PermittedPuller, StoredImage, Verdict, forecast, v1,
+};
+use roadstead_cli_common::api::Api;
+use roadstead_cli_common::text_forms::{UNKNOWN, shown};
+
+use crate::commands::why;
+use crate::error::ClientError;
+use crate::find::{ImageNames, Named as _};
+use crate::names::{NamedColumn, Names};
+use crate::output::{Column, CommandOutput, cell, optional, rows, size, time, yes_or_no};
+use crate::upstream_failure;
+
+const UPSTREAMS: [NamedColumn<ExplainedUpstream>; 5] = [
+    ("ORDER", |upstream, _| cell(upstream.position)),
+    ("UPSTREAM", name),
+    ("RULES", |upstream, _| verdict(upstream)),
+    ("CACHED", |upstream, _| if upstream.hidden { UNKNOWN.to_owned() } else { yes_or_no(upstream.cached) }),
+    ("MISSING THERE", |upstream, _| if upstream.hidden { UNKNOWN.to_owned() } else { yes_or_no(upstream.not_here) }),
+];
+
+const PULLERS: [Column<PermittedPuller>; 3] = [
+    ("WHO MAY PULL", |puller| cell(&puller.name)),
+    ("KIND", |puller| cell(&puller.kind)),
+    ("ROLE", |puller| cell(puller.role)),
+];
+
+pub(super) async fn run(
+    api: &Api,
+    image: String,
+    registry: Option<String>,
+    team: Option<String>,
+) -> Result<CommandOutput, ClientError> {
+    let (registry, images) = ImageNames::load(api).await?.in_registry(registry, &[image]).await?;
+    let query = ExplanationQuery { registry_id: registry.id(), image: images[0].clone(), team };
+    let explained = api.call(format!("explain {}", query.image), v1::EXPLAIN.fields(&query)).await?;
+    let names = Names::load(api).await?;
+    Ok(CommandOutput::new(text(&explained, &names), explained.into_json()))
+}
+
+fn text(explained: &Explanation, names: &Names) -> String {
+    let (answer, details) = forecast::headline(explained, &time);
+    let mut text = format!("{} {}\n{}\n\n", cell(&explained.image), cell(answer), cell(details));
+    let mut line = |name: &str, value: String| {
+        let _ = writeln!(text, "{name:<12}{value}");
+    };
+    line("registry", names.registry(explained.registry_id));
+    line("repository", cell(&explained.repository));
+    line("digest", optional(explained.digest.as_ref()));
+    if let Some(warning) = &explained.by_rules.warning {
+        line("warning", cell(warning));
+    }
+    if let Some(media_type) = &explained.media_type {
+        let size = explained.size.map_or_else(|| UNKNOWN.to_owned(), size);
+        line("manifest", format!("{}, {size}", cell(media_type)));
+    }
+    if explained.refused.is_none() {
+        line("bytes", bytes(explained));
+    }
+    if explained.refused.is_none() && !explained.steps.is_empty() {
+        let _ = write!(text, "\nIn a pull now:\n{}", why::steps(&explained.steps));
+    }
+    if !explained.upstreams.is_empty() {
+        let _ = write!(text, "\n{}", rows(&names.columns(&UPSTREAMS), &explained.upstreams));
+    }
+    for note in explained.upstreams.iter().filter_map(|upstream| note(upstream, names)) {
+        let _ = writeln!(text, "\n{note}");
+    }
+    let failures = allowed(explained).filter_map(|upstream| Some((name(upstream, names), upstream.failure.as_ref()?)));
+    text.push_str(&upstream_failure::paragraph(failures));
+    if let Some(failure) = &explained.last_failure {
+        let _ = write!(
+            text,
+            "\nThe last failed pull, {} (request {} at gateway {}):\n{}",
+            time(&failure.at),
+            cell(&failure.request_id),
+            cell(&failure.gateway),
+            why::outline(failure),
+        );
+    }
+    // If a rule refuses the image, no client may pull it, so the list of permitted clients is left out.
+    if explained.refused.is_none() {
+        text.push_str(&who(explained));
+    }
+    text
+}
+
+fn name(upstream: &ExplainedUpstream, names: &Names) -> String {
+    names.known_upstream(upstream.id).unwrap_or_else(|| cell(&upstream.name))
+}
+
+fn note(upstream: &ExplainedUpstream, names: &Names) -> Option<String> {
+    let name = name(upstream, names);
+    if upstream.reserved {
+        Some(format!(
+            "The tag is reserved for `{name}`, which delivered it before. `roadstead image delete` frees it for lower upstreams."
+        ))
+    } else if upstream.evicted {
+        Some(format!(
+            "`{name}` delivered the tag before, but the image is no longer stored. A pull downloads it again."
+        ))
+    } else if upstream.hidden && upstream.verdict == Verdict::Allowed {
+        Some(format!(
+            "`{name}` belongs to another group. Whether the image is cached from it is shown only for a tag that this group has pulled, from about a minute later."
+        ))
+    } else {
+        None
+    }
+}
+
+/// Describes which parts of the image are in the object store.
+fn bytes(explained: &Explanation) -> String {
+    let of_image = |StoredImage { platform, blobs, stored_blobs, .. }: &StoredImage| {
+        let platform = platform.as_ref().map(|platform| format!(" of {}", cell(platform))).unwrap_or_default();
+        let count = if stored_blobs == blobs { "all".to_owned() } else { format!("{stored_blobs} of") };
+        format!("{count} {blobs} blobs{platform}")
+    };
+    match &explained.stored_images[..] {
+        _ if explained.stored_elsewhere => "stored in another region, from which a pull copies them".to_owned(),
+        [] if explained.stored => "stored here: this digest only".to_owned(),
+        images if explained.stored => {
+            format!("stored here: the manifest, {}", images.iter().map(of_image).collect::<Vec<_>>().join(", "))
+        }
+        _ if matches!(explained.freshness, Freshness::Fresh | Freshness::Stale) => {
+            "the manifest is in memory, and not in the store yet".to_owned()
+        }
+        _ if allowed(explained).any(|upstream| upstream.hidden) => "not shown".to_owned(),
+        _ => "not stored here".to_owned(),
+    }
+}
+
+/// The upstreams that a pull of this image is allowed to contact.
+fn allowed(explained: &Explanation) -> impl Iterator<Item = &ExplainedUpstream> {
+    explained.upstreams.iter().filter(|upstream| upstream.verdict == Verdict::Allowed)
+}
+
+fn verdict(upstream: &ExplainedUpstream) -> String {
+    if upstream.verdict == Verdict::NotOwner {
+        return "not asked: it owns other names, or another upstream owns this one".to_owned();
+    }
+    let Some(deciding) = &upstream.rule else { return cell(upstream.verdict) };
+    let rule = &deciding.rule;
+    let instead = rule.instead.as_ref().map(|instead| format!("use {instead} instead"));
+    let notes: Vec<String> = rule.reason.clone().into_iter().chain(instead).collect();
+    let notes = if notes.is_empty() { String::new() } else { format!(" ({})", notes.join("; ")) };
+    shown(&format!("{} by `{rule}`{notes}", upstream.verdict))
+}
+
+fn who(explained: &Explanation) -> String {
+    let mut text =
+        if explained.needs_token { "\nPulls need a token.\n" } else { "\nPulls need no token.\n" }.to_owned();
+    if let Some(who) = explained.who_may_pull.as_ref().filter(|who| !who.is_empty()) {
+        let _ = write!(text, "\n{}", rows(&PULLERS, who));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    fn explained() -> Value {
+        json!({
+            "registry_id": 1, "image": "library/alpine:3.20", "repository": "library/alpine", "reference": "3.20",
+            "digest": "sha256:ab", "size": 1536, "media_type": "application/vnd.oci.image.index.v1+json",
+            "freshness": "fresh", "checked_at": "2030-01-02T03:04:05.000Z", "fresh_until": "2030-01-03T03:04:05.000Z",
+            "answered_by": 2, "asked_first": null, "refused": null, "stored": true,
+            "stored_images": [
+                {"platform": "linux/amd64", "blobs": 3, "stored_blobs": 3, "bytes": 0},
+                {"platform": "linux/arm64", "blobs": 3, "stored_blobs": 1, "bytes": 0},
+            ],
+            "needs_token": true, "stored_elsewhere": false, "steps": [],
+            "upstreams": [
+                {"id": 1, "name": "inner", "url": "https://inner.example", "position": 1, "verdict": "denied",
+                 "rule": {"index": 1, "effect": "deny", "image": "library/**", "tag": null, "instead": "inner/alpine", "reason": "from the hub"},
+                 "cached": false, "not_here": false, "reserved": false, "evicted": false, "hidden": false},
+                {"id": 2, "name": "hub", "url": "https://registry-1.docker.io", "position": 2, "verdict": "allowed",
+                 "rule": null, "cached": true, "not_here": false, "reserved": false, "evicted": false, "hidden": false},
+            ],
+            "who_may_pull": [{"kind": "token", "name": "ci", "role": "reader"}],
+        })
+    }
+
+    fn text(explained: &Value) -> String {
+        super::text(&serde_json::from_value(explained.clone()).unwrap(), &super::Names::default())
+    }
+
+    fn contains(text: &str, parts: &[&str]) {
+        for part in parts {
+            assert!(text.contains(part), "{part}\n{text}");
+        }
+    }
+
+    #[test]
+    fn a_cached_image() {
+        contains(
+            &text(&explained()),
+            &[
+                "library/alpine:3.20 is cached and fresh until 2030-01-03 03:04:05.\n0 B for amd64, from “hub”.\n",
+                "digest      sha256:ab\n",
+                "manifest    application/vnd.oci.image.index.v1+json, 1.54 kB\n",
+                "bytes       stored here: the manifest, all 3 blobs of linux/amd64, 1 of 3 blobs of linux/arm64\n",
+                "denied by `deny library/**` (from the hub; use inner/alpine instead)",
+                "Pulls need a token.",
+                "ci            token  reader",
+            ],
+        );
+    }
+
+    #[test]
+    fn an_image_that_is_not_cached() {
+        let mut explained = explained();
+        for name in ["digest", "size", "media_type", "checked_at", "fresh_until", "answered_by", "who_may_pull"] {
+            explained[name] = Value::Null;
+        }
+        explained["freshness"] = "absent".into();
+        explained["stored"] = false.into();
+        explained["needs_token"] = false.into();
+        explained["asked_first"] = 2.into();
+        explained["upstreams"][1]["cached"] = false.into();
+        let text = text(&explained);
+        contains(&text, &["library/alpine:3.20 is ", "not stored here", "Pulls need no token."]);
+        assert!(!text.contains("WHO MAY PULL"), "{text}");
+    }
+
+    #[test]
+    fn the_last_failure_names_its_request() {
+        let mut explained = explained();
+        explained["last_failure"] = json!({
+            "at": "2030-01-02T03:04:05.000Z", "request_id": "ci-4711", "gateway": "gw-1", "status": 504,
+            "operation": "manifest", "failed": true, "cause": "upstream_timeout", "summary": "",
+            "steps": [], "outline": [{"after_ms": 12, "fact": "The client gets 504", "reasons": []}],
+        });
+        let expected = "2030-01-02 03:04:05 (request ci-4711 at gateway gw-1):\n    12 ms   The client gets 504\n";
+        contains(&text(&explained), &[expected]);
+    }
+
+    #[test]
+    fn a_refused_image_has_no_source() {
+        let mut explained = explained();
+        explained["refused"] = "rule 1 of upstream `hub` (deny library/**) forbids it".into();
+        let text = text(&explained);
+        contains(&text, &["may not be pulled.\nRule 1 of upstream `hub` (deny library/**) forbids it.\n"]);
+        for part in ["stored here", "token"] {
+            assert!(!text.contains(part), "{part}\n{text}");
+        }
+    }
+
+    #[test]
+    fn preceding_upstreams_are_asked_first() {
+        let mut explained = explained();
+        explained["freshness"] = "absent".into();
+        explained["answered_by"] = Value::Null;
+        explained["asked_first"] = 1.into();
+        contains(&text(&explained), &["is cached, but “inner” is asked first."]);
+    }
+}

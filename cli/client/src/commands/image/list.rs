@@ -1,0 +1,102 @@
+//! `roadstead image list`: lists the cached images with their sizes and numbers of pulls.
+
+use roadstead_api::client::PER_PAGE_MAX;
+use roadstead_api::{GroupName, Image, ImageKind, ImageOrder, ImageQuery, UsageGrouping, UsageQuery, v1};
+use roadstead_cli_common::api::Api;
+use roadstead_cli_common::arguments::named;
+use roadstead_proto::text::count;
+use serde_json::json;
+
+use crate::error::ClientError;
+use crate::find::ImageNames;
+use crate::names::{NamedColumn, Names};
+use crate::output::{CommandOutput, INCOMPLETE, cell, image, joined, rows, size, table, time};
+use crate::shared_upstreams::of_other_groups;
+
+/// Maximum number of rows to read from the usage report, which lists the most pulled images first.
+const USAGE_ROWS_MAX: usize = 500;
+
+#[derive(Debug, clap::Args)]
+pub struct ListFlags {
+    /// Only images with this text in their name
+    text: Option<String>,
+    /// Only those of this group, by number or path
+    #[arg(long, value_name = "GROUP")]
+    group: Option<String>,
+    /// Only images of this kind
+    #[arg(long, value_name = "KIND", value_parser = named(ImageKind::ALL, ImageKind::name))]
+    only: Option<ImageKind>,
+    /// The order, descending
+    #[arg(long, value_name = "ORDER", default_value = "pulls", value_parser = named(ImageOrder::ALL, ImageOrder::name))]
+    sort: ImageOrder,
+    /// Most images to list
+    #[arg(long, value_name = "NUMBER", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..))]
+    limit: u16,
+}
+
+const COLUMNS: [NamedColumn<Image>; 6] = [
+    ("IMAGE", |image, _| cell(&image.pulled_as)),
+    ("UPSTREAM", |image, names| names.upstream(image.upstream_id)),
+    ("SIZE", |image, _| size(image.bytes)),
+    ("PULLS", |image, _| count(image.pulls)),
+    ("LAST USED", |image, _| time(&image.last_used_at)),
+    ("NOTES", |image, _| {
+        let notes = [
+            image.failed_at.is_some().then_some("failing"),
+            image.denied.then_some("denied"),
+            image.hardened.then_some("hardened"),
+            image.replaceable.then_some("replaceable"),
+        ];
+        joined(notes.into_iter().flatten())
+    }),
+];
+
+pub(super) async fn list(
+    api: &Api,
+    ListFlags { text, group, only, sort, limit }: ListFlags,
+) -> Result<CommandOutput, ClientError> {
+    let image_names = ImageNames::load(api).await?;
+    let search = text.map(|text| image_names.parse(&text).map_or(text, |image| image.repository.to_string()));
+    let group_id = group.as_deref().map(GroupName::from);
+    let query = ImageQuery { group_id, search, only, order_by: Some(sort), ..ImageQuery::default() };
+    let limit = usize::from(limit);
+    let mut images = Vec::new();
+    let mut is_complete = true;
+    for number in 1.. {
+        let page = api.call("list images", v1::LIST_IMAGES.fields(&query).page(number, PER_PAGE_MAX)).await?;
+        is_complete &= page.is_complete;
+        images.extend_from_slice(&page.images);
+        if page.images.len() < PER_PAGE_MAX || images.len() > limit {
+            break;
+        }
+    }
+    let more = if images.len() > limit { "\n--limit shows more.\n" } else { "" };
+    images.truncate(limit);
+    let shared =
+        if only.is_none() { pulled_through_others(api, query.search.clone(), limit).await? } else { String::new() };
+    let text = match (images.is_empty(), query.search.is_some() || only.is_some()) {
+        (true, _) if !shared.is_empty() => "None is from an upstream of this group.\n".to_owned(),
+        (true, true) => "No image fits.\n".to_owned(),
+        (true, false) => "No images yet. The first pull adds one, and so does `roadstead image warm`.\n".to_owned(),
+        (false, _) => rows(&Names::of_groups(api).await?.with_upstreams(api).await?.columns(&COLUMNS), &images),
+    };
+    Ok(CommandOutput::new(text, json!(images)).and(more).and(&shared).and(if is_complete { "" } else { INCOMPLETE }))
+}
+
+/// Renders a table of the images that the caller's group has pulled through upstreams that other groups own. The table
+/// is built from the group's own pull statistics. The cache of a shared upstream cannot be listed, because it would
+/// reveal what other groups pull.
+async fn pulled_through_others(api: &Api, search: Option<String>, limit: usize) -> Result<String, ClientError> {
+    let shared = of_other_groups(api).await?;
+    if shared.is_empty() {
+        return Ok(String::new());
+    }
+    let query = UsageQuery { image: search, group_by: Some(UsageGrouping::Image), ..UsageQuery::default() };
+    let usage = api.list_first(USAGE_ROWS_MAX, "list the pulled images", v1::LIST_USAGE.fields(&query)).await?;
+    let lines = usage.iter().filter(|row| row.pulls > 0).filter_map(|row| {
+        let (_, upstream, _) = shared.iter().find(|(id, ..)| Some(*id) == row.upstream_id)?;
+        let name = image(row.image.as_ref()?, row.tag.as_deref());
+        Some(vec![name, upstream.clone(), count(row.pulls), time(&row.last_pulled_at)])
+    });
+    Ok(table(&["IMAGE", "SHARED UPSTREAM", "PULLS", "LAST USED"], lines.collect::<Vec<_>>().into_iter(), limit))
+}

@@ -1,0 +1,52 @@
+//! `roadstead image`: the subcommands that list, explain, pre-download and delete cached images.
+
+mod delete;
+mod explain;
+mod list;
+mod names_in_files;
+mod warm;
+
+use roadstead_cli_common::api::Api;
+
+use self::names_in_files::without_pull_command;
+use crate::error::ClientError;
+use crate::output::CommandOutput;
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// List the cached images, with their sizes and their pulls in 30 days
+    #[command(alias = "ls")]
+    List(list::ListFlags),
+    /// Explain where an image would come from, whether it is fresh, and who may pull it
+    Explain {
+        /// The image as for `docker pull`, such as alpine:3.20, or the whole pull command
+        #[arg(required = true)]
+        image: Vec<String>,
+        /// The registry, by number or name [default: that of the full name, else number 1, or the only one that the token sees]
+        #[arg(long, value_name = "REGISTRY")]
+        registry: Option<String>,
+        /// The team or project whose rules apply, such as shop [default: that of the token]
+        #[arg(long, value_name = "TEAM")]
+        team: Option<String>,
+    },
+    #[command(about = "Download images before a client pulls them", long_about = warm::LONG_ABOUT)]
+    Warm(warm::Flags),
+    /// Delete images from the cache, with the layers that no other image has
+    Delete {
+        /// Images as for `docker pull`, such as alpine:3.20, or alpine for all tags; or IDs of entries, as `cache list --output json` shows them
+        #[arg(required = true, value_name = "IMAGE|ENTRY")]
+        images: Vec<String>,
+        /// Only at the upstreams of this registry, by number or name [default: that of a full name, else all]
+        #[arg(long, value_name = "REGISTRY")]
+        registry: Option<String>,
+    },
+}
+
+pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
+    match command {
+        Command::List(flags) => list::list(api, flags).await.map(say),
+        Command::Explain { image, registry, team } => explain::run(api, image.join(" "), registry, team).await.map(say),
+        Command::Warm(flags) => warm::run(api, flags, say).await,
+        Command::Delete { images, registry } => delete::delete(api, without_pull_command(&images), registry, say).await,
+    }
+}

@@ -1,0 +1,45 @@
+//! An image reference that was found in a file, and the expansion of shell-style variables in it.
+
+use std::collections::HashMap;
+
+pub(super) type Variables = HashMap<String, String>;
+
+/// Limits the substitutions in one text, because variables may refer to each other in a cycle.
+const EXPANSIONS_MAX: usize = 32;
+
+pub(super) enum Mention {
+    Image(String),
+    /// Text that may refer to an image but is not downloaded, and the reason.
+    Skipped(String, &'static str),
+}
+
+/// Replaces `$NAME`, `${NAME}`, `${NAME:-default}` and `${NAME:?error}`. If any variable has no value, returns the text
+/// unchanged.
+pub(super) fn expand(text: &str, variables: &Variables) -> String {
+    // Variables are expanded from right to left, so that in `${A:-$B}` the inner `$B` is expanded first.
+    let expand_last = |text: &str| {
+        let (before, rest) = text.rsplit_once('$')?;
+        let end_of_name =
+            |text: &str| text.find(|char: char| !char.is_ascii_alphanumeric() && char != '_').unwrap_or(text.len());
+        let (inner, after) =
+            rest.strip_prefix('{').map_or(Some(rest.split_at(end_of_name(rest))), |rest| rest.split_once('}'))?;
+        let (name, modifier) = inner.split_at(end_of_name(inner));
+        let value =
+            variables.get(name).map(String::as_str).filter(|value| !value.is_empty() || !modifier.starts_with(':'));
+        let value = match modifier.strip_prefix(':').unwrap_or(modifier).split_at_checked(1) {
+            Some(("-", default)) => value.unwrap_or(default),
+            Some(("+", other)) => value.map_or("", |_| other),
+            None | Some(("?", _)) => value?,
+            Some(_) => return None,
+        };
+        Some(format!("{before}{value}{after}"))
+    };
+    let mut steps = std::iter::successors(Some(text.to_owned()), |text| expand_last(text)).take(EXPANSIONS_MAX);
+    steps.find(|text| !text.contains('$')).unwrap_or_else(|| text.to_owned())
+}
+
+/// Parses `NAME=value`, as in `ARG` and in the `.env` of compose.
+pub(super) fn assignment(text: &str) -> Option<(String, String)> {
+    let (name, value) = text.split(" #").next()?.split_once('=')?;
+    Some((name.trim().trim_start_matches("export ").to_owned(), value.trim().trim_matches(['"', '\'']).to_owned()))
+}

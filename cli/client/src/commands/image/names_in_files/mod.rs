@@ -1,0 +1,423 @@
+//! Finds the images for `roadstead image warm` in its arguments: image names, text lists, YAML files, Dockerfiles, and
+//! folders of such files.
+
+mod chart;
+mod dockerfile;
+mod mention;
+mod text_file;
+mod yaml;
+mod yaml_tree;
+
+use std::path::Path;
+
+use roadstead_api::WARM_UP_TEXT_MAX;
+use roadstead_proto::image::reference::{ImageReference, without_command};
+
+use self::mention::Mention;
+
+/// Folders that are not searched, because they contain third-party or generated files.
+const IGNORED_FOLDERS: [&str; 4] = [".terraform", "node_modules", "target", "vendor"];
+/// Programs whose pull commands may be pasted without quotes.
+const CLIENTS: [&str; 9] = ["buildah", "crictl", "ctr", "docker", "nerdctl", "oras", "podman", "skopeo", "sudo"];
+
+/// The image references found in the command's arguments and in the files that they name. An unreadable argument is
+/// recorded, and the other arguments are still read.
+#[derive(Debug, Default)]
+pub(crate) struct ImageList {
+    /// The valid image references, without duplicates.
+    pub(crate) images: Vec<String>,
+    /// Text that may refer to images but is not downloaded, with the reason. These entries do not make the command
+    /// fail.
+    pub(crate) skipped: Vec<(String, &'static str)>,
+    /// Invalid image names and unreadable files, with the reason. These entries make the command fail.
+    pub(crate) unreadable: Vec<(String, String)>,
+}
+
+/// If the arguments are a pasted command such as `docker pull alpine`, returns only its images. Otherwise returns all
+/// arguments. The pasted command has no options, because clap has already rejected them.
+pub(crate) fn without_pull_command(arguments: &[String]) -> &[String] {
+    if !arguments.first().is_some_and(|first| CLIENTS.contains(&first.as_str())) {
+        return arguments;
+    }
+    if let Some(source) = arguments.iter().position(|word| word.starts_with("docker://")) {
+        return &arguments[source..=source];
+    }
+    let pull = arguments.iter().position(|word| word == "pull").filter(|pull| pull + 1 < arguments.len());
+    pull.map_or(arguments, |pull| &arguments[pull + 1..])
+}
+
+impl ImageList {
+    /// Collects the images from the arguments. Each is an image name, a file, a folder, or `-` for standard input.
+    pub fn of(arguments: &[String]) -> Self {
+        let mut list = Self::default();
+        for argument in without_pull_command(arguments) {
+            let path = Path::new(argument);
+            if argument == "-" {
+                list.add_file(Path::new("standard input"), text_file::read(std::io::stdin()));
+            } else if path.is_dir() {
+                list.add_folder(path);
+                if argument.parse::<ImageReference>().is_ok() {
+                    list.skip(
+                        format!("the image {argument}"),
+                        "the folder of that name is read; add a tag to mean the image",
+                    );
+                }
+            } else if is_file(path) {
+                list.add_file(path, text_file::open(path));
+            } else {
+                list.add_image(argument);
+            }
+        }
+        list.skipped.retain(|(text, _)| !list.images.contains(text));
+        if list.images.is_empty() && list.unreadable.is_empty() && !arguments.is_empty() {
+            let reason = if list.skipped.is_empty() { "it names no image" } else { "all that it names is skipped" };
+            list.unreadable.push((arguments.join(" "), reason.to_owned()));
+        }
+        list
+    }
+
+    fn skip(&mut self, text: String, reason: &'static str) {
+        if self.skipped.iter().all(|(earlier, _)| *earlier != text) {
+            self.skipped.push((text, reason));
+        }
+    }
+
+    fn add_folder(&mut self, folder: &Path) {
+        let mut paths: Vec<_> = match std::fs::read_dir(folder) {
+            Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
+            Err(error) => return self.add_file(folder, Err(error)),
+        };
+        paths.sort();
+        for path in paths {
+            if path.is_dir() && !path.ends_with(".git") {
+                if path.is_symlink() || IGNORED_FOLDERS.iter().any(|name| path.ends_with(name)) {
+                    self.skip(path.display().to_string(), "pass this folder itself to read it");
+                } else {
+                    self.add_folder(&path);
+                }
+            } else if path.is_file() && looks_like_list(&path) {
+                self.skip(path.display().to_string(), "pass this file itself if it is a list of images");
+            } else if path.is_file() && (has_ending(&path, &["yaml", "yml", "json"]) || is_dockerfile(&path)) {
+                match text_file::open(&path) {
+                    Ok(text) if has_ending(&path, &["json"]) && !text.contains("\"apiVersion\"") => {}
+                    text => self.add_file(&path, text),
+                }
+            }
+        }
+    }
+
+    fn add_image(&mut self, text: &str) {
+        // If the text is a pull command, only its image is kept: the rest may contain a password, and must not be
+        // printed.
+        let image = without_command(text).to_owned();
+        match image.parse::<ImageReference>() {
+            Ok(_) if self.images.contains(&image) => {}
+            Ok(_) if image.len() > WARM_UP_TEXT_MAX => self.unreadable.push((image, "it is too long".to_owned())),
+            Ok(_) => self.images.push(image),
+            Err(_) if image.contains('$') => {
+                let reason = "its variables have no values";
+                self.unreadable.push((image, reason.to_owned()));
+            }
+            Err(error) => self.unreadable.push((image, format!("this {error}"))),
+        }
+    }
+
+    fn add_file(&mut self, path: &Path, text: std::io::Result<String>) {
+        let name = || path.display().to_string();
+        let text = match text {
+            Ok(text) => text,
+            Err(error) => return self.unreadable.push((name(), format!("it cannot be read: {error}"))),
+        };
+        // Byte order marks are removed everywhere, not only at the start, because the input may be several files joined
+        // by `cat`.
+        let text = &text.replace('\u{feff}', "");
+        let lines =
+            || text.lines().map(|line| line.split('#').next().unwrap_or(line).trim()).filter(|line| !line.is_empty());
+        let is_of_yaml = |line: &str| {
+            line.starts_with("---") || line.ends_with(':') || line.contains(": ") || line.starts_with(['{', '['])
+        };
+        let mut mentions = Vec::new();
+        if is_dockerfile(path)
+            || lines().next().is_some_and(|line| line.starts_with("FROM ") || line.starts_with("ARG "))
+        {
+            mentions = dockerfile::mentions(text);
+        } else if has_ending(path, &["yaml", "yml"]) || lines().any(is_of_yaml) {
+            for (number, (document, root)) in (1..).zip(yaml_tree::documents(text)) {
+                match root {
+                    Ok(root) => mentions.extend(yaml::mentions(&root, path)),
+                    Err(_) if document.contains("{{") => self.skip(name(), yaml::OF_CHART),
+                    Err(error) => {
+                        self.unreadable.push((name(), format!("its document {number} is no valid YAML: {error}")))
+                    }
+                }
+            }
+        } else {
+            for line in lines() {
+                self.add_image(line);
+            }
+        }
+        for mention in mentions {
+            match mention {
+                // Docker and Kubernetes treat a name without a slash as an official image of Docker Hub, and request it
+                // from a mirror as `library/NAME`.
+                Mention::Image(image) if !image.contains(['/', '$', ' ']) => {
+                    self.add_image(&format!("library/{image}"))
+                }
+                Mention::Image(image) => self.add_image(&image),
+                Mention::Skipped(text, reason) => self.skip(text, reason),
+            }
+        }
+    }
+}
+
+/// Whether an argument is a file or a pipe, not an image. A missing path counts as a file if it has a known file
+/// extension, so that the error is about the file.
+fn is_file(path: &Path) -> bool {
+    path.exists() && !path.is_dir() || has_ending(path, &["txt", "yaml", "yml", "json"])
+}
+
+/// Whether a `.txt` file is probably a list of images: its name contains `image`, or one of its lines begins with an
+/// image that has a tag or digest.
+fn looks_like_list(path: &Path) -> bool {
+    let has_tag = |word: &str| word.parse::<ImageReference>().is_ok_and(|image| image.reference.is_some());
+    let has_image = |text: String| text.lines().filter_map(|line| line.split_whitespace().next()).any(has_tag);
+    has_ending(path, &["txt"])
+        && !is_dockerfile(path)
+        && (path.file_name().is_some_and(|name| name.to_string_lossy().contains("image"))
+            || text_file::open(path).is_ok_and(has_image))
+}
+
+fn has_ending(path: &Path, endings: &[&str]) -> bool {
+    path.extension().is_some_and(|ending| endings.iter().any(|one| ending == *one))
+}
+
+fn is_dockerfile(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+    name.split(['.', '-']).any(|part| matches!(part, "dockerfile" | "containerfile"))
+        && !has_ending(path, &["yaml", "yml", "md"])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn list_of(text: &str) -> ImageList {
+        let mut list = ImageList::default();
+        list.add_file(Path::new("file"), Ok(text.to_owned()));
+        list
+    }
+
+    #[test]
+    fn images_are_found_in_lists_compose_files_and_kubernetes_manifests() {
+        let kubernetes = "---\napiVersion: v1\nkind: Pod\nspec:\n  initContainers:\n  - {name: a, image: 'busybox:1'}\n  containers:\n  - name: image\n    image: quay.io/b/c:2\n---\n# empty\n---\nkind: List\nitems: [{image: \"x/y\"}]\n";
+        for (text, expected) in [
+            ("# release 7\nnginx:1.27\t# web\n\n  quay.io/a/b # note: b\n", &["nginx:1.27", "quay.io/a/b"][..]),
+            (
+                "services:\n  web:\n    image: nginx\n    type: image\n  db:\n    image: postgres:17\n",
+                &["library/nginx", "library/postgres:17"],
+            ),
+            (kubernetes, &["library/busybox:1", "quay.io/b/c:2", "x/y"]),
+            ("a: &a {image: x}\nb: [*a, *a]\n? {image: y}\n: {image: z}\n", &["library/x", "library/z"]),
+            (
+                "volumes:\n- name: v\n  image:\n    reference: a/files:1\n    pullPolicy: Always\n- reference: x\n",
+                &["a/files:1"],
+            ),
+            ("{\"spec\":{\"containers\":[{\"image\":\"a:1\"}]}}", &["library/a:1"]),
+            (
+                "services:\n  web:\n    image: own\n    build: .\n  db:\n    image: postgres:17\n",
+                &["library/postgres:17"],
+            ),
+            ("\u{feff}nginx:1.27\n", &["nginx:1.27"]),
+        ] {
+            let list = list_of(text);
+            assert_eq!(list.images, expected, "{text}");
+            assert_eq!(list.unreadable, [], "{text}");
+        }
+    }
+
+    fn skipped(list: &ImageList) -> Vec<&str> {
+        list.skipped.iter().map(|(text, _)| text.as_str()).collect()
+    }
+
+    #[test]
+    fn each_file_is_read_as_its_tool_reads_it_and_the_rest_is_named() {
+        let compose = "x-old: &old {image: a/old:1}\nx-app: &app a/app:${UNSET:-2}\n\
+                       services: {web: {<<: *old, image: *app}, db: {<<: [{image: a/db}]}, own: {build: .}}";
+        let gitlab = "variables: {V: '1'}\nimage: a/base:$V\nbuild:\n  variables: {V: '2'}\n  image: {name: 'a/job:${V}'}\n  \
+                      services: [a/db, {name: a/queue, alias: q}, !reference [.x, services]]\nend: {image: $CI_REGISTRY_IMAGE}";
+        let github = "on: push\njobs:\n  a:\n    container: a/job\n    services: {db: {image: 'a/db:${{ matrix.v }}'}}\n    \
+                      steps: [{uses: 'docker://a/step'}, {uses: actions/checkout@v5}]";
+        let operator = "kind: Pod\nservices: [{name: web}]\ncontainers: [{image: a/main, args: ['--helper=a/helper:1', 'http://a/b:1']}]";
+        let dockerfile = "# syntax=docker/dockerfile:1\nARG V=1\nFROM --platform=$BUILDPLATFORM \\\n a/build:$V AS Build\n\
+                          RUN --mount=type=bind,from=a/tool python <<EOF\nfrom os import path\nEOF\n\
+                          from scratch\nCOPY --from=build / /\nCOPY --from=0 / /\nCOPY --from=a/files / /";
+        for (text, images, left_out) in [
+            (compose, &["a/app:2", "a/db"][..], &["the service own"][..]),
+            (gitlab, &["a/base:1", "a/job:2", "a/db", "a/queue"], &["$CI_REGISTRY_IMAGE"]),
+            (
+                "services: []\nvariables: {V: '1'}\nimage: a/b:$V\nkind: {variables: {V: '2'}}",
+                &["a/b:1"],
+                &["a/b:$V with the variables of other jobs"],
+            ),
+            (github, &["a/job", "a/step"], &["a/db:${{ matrix.v }}"]),
+            (operator, &["a/main"], &["a/helper:1"]),
+            (dockerfile, &["docker/dockerfile:1", "a/build:1", "a/tool", "a/files"], &[]),
+        ] {
+            let list = list_of(text);
+            assert_eq!(list.images, images, "{list:?}");
+            assert_eq!((skipped(&list), list.unreadable.len()), (left_out.to_vec(), 0), "{list:?}");
+        }
+    }
+
+    #[test]
+    fn yaml_is_read_as_widely_as_by_compose_and_kubectl() {
+        let wrong: Vec<_> = [
+            "a:\n  args: [\n    x,\n  ]\n  image: a/b",
+            "a:\n  env: {\n\tx: y,\n}\n  image: a/b",
+            "a:\n  run: \"x\ny\"#z\n  image: a/b",
+            "args: [cat, -]\nrun:\n|\n x\nimage:\ta/b",
+            "# x\n\t# y\na: 1\n\t\nimage: a/b\nrun: |\n  x",
+            "run: \"it\\'s\"\nvolume: {emptyDir:}\nimage: a/b",
+            "%YAML 1.1\n---\na: &a a/b\n...\n---\r\n\u{feff}image: *a\r\n",
+            "services: {a: {image: a/old, image: a/b}}",
+            "services: {a: {image: a/b, build: !reset null}, b: {image: !reset a/old}}",
+            "services: {a: {volumes: [{type: image, source: a/b}, {type: volume, source: c}]}}",
+            "{\"kind\": \"Service\", \"note\": \"\\ud83d\\ude00\"}\n{\"kind\": \"Pod\", \"image\": \"a/b\"}",
+        ]
+        .into_iter()
+        .map(|text| (text, list_of(text)))
+        .filter(|(_, list)| list.images != ["a/b"] || !list.unreadable.is_empty())
+        .collect();
+        assert!(wrong.is_empty(), "{wrong:#?}");
+    }
+
+    #[test]
+    fn files_in_other_encodings_are_read() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let utf16 = || "\u{feff}image: a/b\r\n".encode_utf16();
+        for bytes in [
+            utf16().flat_map(u16::to_le_bytes).collect(),
+            utf16().flat_map(u16::to_be_bytes).collect(),
+            b"# caf\xe9\nFROM a/b\n".to_vec(),
+        ] {
+            std::fs::write(&file, &bytes).unwrap();
+            assert_eq!(ImageList::of(&[file.path().display().to_string()]).images, ["a/b"], "{bytes:?}");
+        }
+    }
+
+    #[test]
+    fn aliases_are_bounded() {
+        let repeated = |number: usize, line: fn(usize) -> String| (1..number).map(line).collect::<String>();
+        let wide = repeated(60, |at| format!("a{at}: &a{at} [*a{0}, *a{0}]\n", at - 1));
+        assert_eq!(list_of(&format!("a0: &a0 {{image: a/b}}\n{wide}")).images, ["a/b"]);
+        let deep = "a0: &a0 x\n".to_owned() + &repeated(300, |at| format!("a{at}: &a{at} [*a{}]\n", at - 1));
+        let keys = repeated(1500, |at| format!("k{at}: 1, "));
+        let merged = format!("a: &a {{{keys}}}\n") + &repeated(1500, |at| format!("b{at}: {{<<: *a}}\n"));
+        for text in [&deep, &merged, "image: *unknown", "a: [!tag, b]]"] {
+            assert_eq!(list_of(text).unreadable.len(), 1, "{text:.40}");
+        }
+    }
+
+    #[test]
+    fn charts_in_registries_are_downloaded_or_named() {
+        let rows = [
+            ("spec: {url: 'oci://r.io/c', ref: {tag: stable}}", &["r.io/c:stable"][..], "the content of r.io/c:stable"),
+            ("spec: {url: 'oci://r.io/c', ref: {tag: '1', semver: 1.x}}", &[], "oci://r.io/c"),
+            ("spec: {type: oci, url: 'oci://r.io/charts'}", &[], "oci://r.io/charts"),
+            ("spec: {chart: {spec: {chart: c, version: 1.2.3, sourceRef: {name: r}}}}", &[], "the chart c"),
+            ("spec: {chart: 'oci://r.io/c', version: 1.2.3}", &["r.io/c:1.2.3"], "the content of r.io/c:1.2.3"),
+            (
+                "source: {repoURL: r.io, chart: c, targetRevision: 1.2.3}",
+                &["r.io/c:1.2.3"],
+                "the content of r.io/c:1.2.3",
+            ),
+            ("source: {repoURL: 'https://r.io', chart: c, targetRevision: 1.2.3}", &[], "the chart c"),
+            (
+                "dependencies: [{name: c, repository: 'oci://r.io/', version: 1.2.3+4}]",
+                &["r.io/c:1.2.3_4"],
+                "the content of r.io/c:1.2.3_4",
+            ),
+            ("dependencies: [{name: c, repository: 'oci://r.io', version: 1.x.x}]", &[], "oci://r.io/c"),
+            ("dependencies: [{name: c, repository: 'https://r.io', version: 1.2.3}]", &[], "the chart c"),
+            ("script: ['helm install x oci://r.io/c --version 1']", &[], "oci://r.io/c"),
+            ("resources: [a.yaml, 'https://r.io/b.yaml']", &[], "https://r.io/b.yaml"),
+            ("spec: {sidecarImage: 'a/b:1'}", &[], "a/b:1"),
+            ("{kind: Pod, image: <your-image>}", &[], "<your-image>"),
+            ("image: {{ .Values.image }}", &[], "{{ .Values.image }}"),
+        ];
+        let wrong: Vec<_> = rows
+            .into_iter()
+            .map(|(text, images, left_out)| (list_of(text), text, images, left_out))
+            .filter(|(list, _, images, left_out)| list.images != *images || skipped(list) != [*left_out])
+            .collect();
+        assert!(wrong.is_empty(), "{wrong:#?}");
+        assert_eq!(ImageList::of(&["oci://r.io/c:1".to_owned()]).images, ["r.io/c:1"]);
+    }
+
+    #[test]
+    fn no_instruction_hides_the_later_stages_of_a_dockerfile() {
+        for (directive, instructions) in [
+            ("", "RUN cat <<EOF>/etc/x\nfrom os import path\nEOF"),
+            ("", "RUN cat <<-'END-1'\nfrom os import path\nEND-1"),
+            ("", "RUN echo \"cat <<EOF\" > x"),
+            ("", "RUN echo $((1<<SHIFT))"),
+            ("# escape=`\n", "WORKDIR C:\\app\\"),
+            ("# escape=`\n", "RUN echo `\n from here"),
+        ] {
+            let text = format!("{directive}FROM a/first\n{instructions}\nFROM a/second\nRUN <<EOF\nEOF\n");
+            assert_eq!(list_of(&text).images, ["a/first", "a/second"], "{text}");
+        }
+    }
+
+    #[test]
+    fn a_folder_fails_only_if_none_of_its_files_names_an_image() {
+        let folder = tempfile::tempdir().unwrap();
+        let list = || ImageList::of(&[folder.path().display().to_string()]);
+        std::fs::write(folder.path().join("service.yaml"), "kind: Service").unwrap();
+        assert_eq!(list().unreadable[0].1, "it names no image");
+
+        std::fs::create_dir(folder.path().join("web")).unwrap();
+        std::fs::write(folder.path().join("web/Dockerfile"), "FROM a/web").unwrap();
+        assert_eq!((list().images, list().unreadable), (vec!["a/web".to_owned()], vec![]));
+    }
+
+    #[test]
+    fn what_cannot_be_read_is_reported_beside_the_images() {
+        for (text, images, reason) in [
+            (
+                "image: a\n---\nb: [\n---\nimage: c\n",
+                &["library/a", "library/c"][..],
+                "file: its document 2 is no valid YAML",
+            ),
+            (
+                "services: {a: {image: 'nginx:${UNSET?}'}, b: {image: b/c}}",
+                &["b/c"],
+                "nginx:${UNSET?}: its variables have no",
+            ),
+            ("a\nWeb:1\nb\n", &["a", "b"], "Web:1: this is no image reference"),
+        ] {
+            let list = list_of(text);
+            assert_eq!(list.images, images, "{text}");
+            let [(name, error)] = &list.unreadable[..] else { panic!("{list:?}") };
+            assert!(format!("{name}: {error}").starts_with(reason), "{name}: {error}");
+        }
+    }
+
+    #[test]
+    fn placeholders_of_templates_and_policies_are_skipped() {
+        let list =
+            list_of("- image: $(params.builder)\n- image: '{{inputs.image}}'\n- image: '!*:latest'\n- image: web:1\n");
+        assert_eq!(list.images, ["library/web:1"]);
+        assert_eq!(skipped(&list), ["$(params.builder)", "{{inputs.image}}", "!*:latest"]);
+        assert_eq!(list.unreadable, []);
+    }
+
+    #[test]
+    fn a_pasted_command_is_one_image_and_its_password_is_dropped() {
+        let words = ["ctr", "images", "pull", "nginx:1.27"].map(str::to_owned);
+        assert_eq!(ImageList::of(&words).images, ["nginx:1.27"]);
+        assert_eq!(ImageList::of(&["podman", "pull", "a", "b"].map(str::to_owned)).images, ["a", "b"]);
+        assert_eq!(ImageList::of(&["skopeo", "inspect", "docker://a"].map(str::to_owned)).images, ["a"]);
+        assert_eq!(list_of("podman pull --creds robot:secret a/b:1\n").images, ["a/b:1"]);
+    }
+}

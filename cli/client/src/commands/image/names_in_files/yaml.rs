@@ -1,0 +1,196 @@
+//! Finds the image references in a compose file, a Kubernetes manifest, or a pipeline of GitLab CI or GitHub Actions.
+
+use std::collections::HashSet;
+use std::path::Path;
+
+use roadstead_proto::image::reference::{ImageReference, without_command};
+
+use super::mention::{Mention, Variables, assignment, expand};
+use super::yaml_tree::Node;
+use super::{chart, has_ending, text_file};
+
+pub(super) const OF_CHART: &str = "it belongs to a template; pass the output of `helm template` or `kustomize build`";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Format {
+    Kubernetes,
+    Compose,
+    GitHub,
+    /// A GitLab CI pipeline. Files of no recognised format are searched in this way too.
+    GitLab,
+}
+
+struct Search {
+    format: Format,
+    /// Whether the format of the file was not recognised. An `image` key may then be something other than a container
+    /// image.
+    is_unknown: bool,
+    /// The YAML nodes that were already searched, each with the key under which it was found. A node that many aliases
+    /// share is thus searched only once for each key.
+    seen: HashSet<(*const Node, String)>,
+    found: Vec<Mention>,
+    /// Image names that contain variables, before expansion.
+    templates: Vec<String>,
+    /// The names of the variables that individual CI jobs or a build matrix set.
+    set_by_jobs: Vec<String>,
+}
+
+pub(super) fn mentions(root: &Node, path: &Path) -> Vec<Mention> {
+    let format = match root.get("services") {
+        _ if root.get("kind").is_some_and(|kind| !kind.text.is_empty()) => Format::Kubernetes,
+        _ if root.get("jobs").and(root.get("on")).is_some() => Format::GitHub,
+        Some(services) if services.entries.iter().any(|(name, _)| !name.is_empty()) => Format::Compose,
+        _ => Format::GitLab,
+    };
+    let is_unknown = format == Format::GitLab && !path.to_string_lossy().contains("gitlab-ci");
+    let mut search = Search {
+        format,
+        is_unknown,
+        seen: HashSet::new(),
+        found: Vec::new(),
+        templates: Vec::new(),
+        set_by_jobs: Vec::new(),
+    };
+    if root.get("include").is_some() {
+        search.skip(&format!("`include` of {}", path.display()), "pass the included files too");
+    }
+    match root.get("services").filter(|_| format == Format::Compose) {
+        Some(services) => search.compose(services, path),
+        None => search.below(root, "", &Variables::new()),
+    }
+    for template in std::mem::take(&mut search.templates) {
+        if template
+            .split(['$', '{', '}', '-', '/', ':', '.'])
+            .any(|word| search.set_by_jobs.iter().any(|name| name == word))
+        {
+            search.skip(
+                &format!("{template} with the variables of other jobs"),
+                "`extends`, `default` and matrices are not evaluated",
+            );
+        }
+    }
+    search.found
+}
+
+fn may_be_image(text: &str) -> bool {
+    without_command(text).parse::<ImageReference>().is_ok()
+        && !has_ending(Path::new(text), &["gif", "jpeg", "jpg", "png", "svg", "webp"])
+}
+
+impl Search {
+    fn skip(&mut self, text: &str, reason: &'static str) {
+        if !text.is_empty() {
+            self.found.push(Mention::Skipped(text.to_owned(), reason));
+        }
+    }
+
+    fn image(&mut self, text: &str, variables: &Variables) {
+        let image = expand(text, variables);
+        if image != text {
+            self.templates.push(text.to_owned());
+        }
+        // In a compose file, an image with an unresolved variable is not skipped. The service needs that image, so it
+        // is reported as an error later.
+        if self.format != Format::Compose && image.contains(['$', '{', '<', '*', '?', '!', '|']) {
+            self.skip(&image, "it is a parameter or a pattern, not an image");
+        } else if self.is_unknown && !image.is_empty() && !may_be_image(&image) {
+            self.skip(without_command(&image), "it is not the name of a container image");
+        } else if !image.is_empty() {
+            self.found.push(Mention::Image(image));
+        }
+    }
+
+    fn compose(&mut self, services: &Node, path: &Path) {
+        let of_file = text_file::open(&path.with_file_name(".env")).unwrap_or_default();
+        let of_process =
+            std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        let variables =
+            of_file.trim_start_matches('\u{feff}').lines().filter_map(assignment).chain(of_process).collect();
+        for (name, service) in &services.entries {
+            match service.get("image") {
+                _ if service.get("build").is_some_and(|build| !build.is_empty()) => {
+                    self.skip(&format!("the service {name}"), "it is built; pass its Dockerfile")
+                }
+                Some(image) => self.image(&image.text, &variables),
+                None if service.get("extends").and_then(|base| base.get("file")).is_some() => {
+                    self.skip(&format!("the service {name}"), "pass the file that it extends too");
+                }
+                None => {}
+            }
+            for (_, volume) in service.get("volumes").into_iter().flat_map(|volumes| &volumes.entries) {
+                if volume.text_of("type") == "image" {
+                    self.image(volume.text_of("source"), &variables);
+                }
+            }
+        }
+    }
+
+    /// Searches `node` and its descendants for images. `parent` is the key of `node`, or of the list that contains it.
+    fn below(&mut self, node: &Node, parent: &str, variables: &Variables) {
+        if !self.seen.insert((node, parent.to_owned())) {
+            return;
+        }
+        let with_own = node.get("variables").map(|own| {
+            let own = own
+                .entries
+                .iter()
+                .map(|(name, value)| (name.clone(), value.get("value").unwrap_or(value).text.clone()));
+            variables.clone().into_iter().chain(own).collect()
+        });
+        let inherits = !parent.is_empty() && node.get("image").is_none();
+        let of_job = if parent == "matrix" { Some(node) } else { node.get("variables").filter(|_| inherits) };
+        let names = of_job.into_iter().flat_map(|own| &own.entries).map(|(name, _)| name.clone());
+        self.set_by_jobs.extend(names.filter(|name| !name.is_empty()));
+        let variables = with_own.as_ref().unwrap_or(variables);
+        let artifact = chart::artifact(node);
+        match &artifact {
+            Some(Ok(artifact)) => {
+                self.image(artifact, variables);
+                self.skip(&format!("the content of {artifact}"), "pass the output of `helm template` for its images");
+            }
+            Some(Err((text, reason))) => self.skip(text, reason),
+            None => {}
+        }
+        for (key, value) in &node.entries {
+            let text = value.text.as_str();
+            match (self.format, parent, key.as_str()) {
+                (_, "image", "repository") | (_, "images", "name" | "newName") => self.skip(text, OF_CHART),
+                // An `image` input of a GitHub action may name the image that the job builds, which does not exist yet.
+                (Format::GitHub, "with", "image") => self.skip(text, "it is the input of an action"),
+                (_, _, "image")
+                | (_, "image", "name" | "reference")
+                | (Format::GitLab, "services", "" | "name")
+                | (Format::GitHub, _, "container")
+                | (Format::GitHub, "services", _) => self.image(text, variables),
+                (_, _, "uses") if let Some(image) = text.strip_prefix("docker://") => self.image(image, variables),
+                _ if artifact.is_some() => {}
+                _ if text.contains("oci://") => {
+                    let words = text.split(|char: char| char.is_whitespace() || "\"'=".contains(char));
+                    for url in words.filter(|word| word.len() > "oci://".len() && word.starts_with("oci://")) {
+                        self.skip(url, chart::NO_VERSION);
+                    }
+                }
+                (_, "resources" | "bases" | "components", "") | (_, _, "repoURL")
+                    if text.contains("://") || text.starts_with("github.com/") =>
+                {
+                    self.skip(text, "its manifests are not downloaded; pass them too");
+                }
+                // Kubernetes operators often get the images that they start from arguments, environment variables or
+                // config maps.
+                _ if matches!(parent, "args" | "command" | "env" | "data" | "images")
+                    || key.to_lowercase().contains("image") =>
+                {
+                    let last = text.rsplit('=').next().unwrap_or(text);
+                    if last.contains('/')
+                        && !last.contains(' ')
+                        && last.parse::<ImageReference>().is_ok_and(|image| image.reference.is_some())
+                    {
+                        self.skip(last, "it looks like an image in an argument or a setting; name it to download it");
+                    }
+                }
+                _ => {}
+            }
+            self.below(value, if key.is_empty() { parent } else { key }, variables);
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Makes the containerd of a machine pull through Roadstead, for as long as this process runs.
+//!
+//! The `hosts.toml` files have no fallback to the original registry, so they are removed at shutdown. If they stayed
+//! after Roadstead is uninstalled, the machine could not pull from these registries any more.
+
+use std::io::{self, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use reqwest::Url;
+use roadstead_cli_common::exit::progress;
+use tokio_util::sync::CancellationToken;
+
+use super::flags::Mirror;
+use crate::startup::signals;
+
+/// The first line of each `hosts.toml` that this command writes. Files without it are never replaced or removed.
+const MARK: &str = "# Written by `roadstead kubernetes mirror`, which removes this file when it ends.\n";
+const FILE: &str = "hosts.toml";
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MirrorError {
+    #[error("cannot watch for signals")]
+    Signals(#[source] io::Error),
+    #[error("cannot resolve {0}")]
+    Resolve(String, #[source] io::Error),
+    #[error("cannot change {}", .0.display())]
+    Write(PathBuf, #[source] io::Error),
+    #[error("the machine has a hosts.toml of its own for {0}; remove it, or remove {0} from machines.mirrors")]
+    Foreign(String),
+}
+
+pub(super) async fn run(flags: &Mirror) -> Result<(), MirrorError> {
+    let shutdown = CancellationToken::new();
+    signals::watch(shutdown.clone()).map_err(MirrorError::Signals)?;
+    let url = for_machines(flags.url.clone())?;
+    write(&flags.directory, &flags.registries, &url)?;
+    progress(format_args!("containerd pulls from {} through {url}", flags.registries.join(", ")));
+    shutdown.cancelled().await;
+    remove_except(&flags.directory, &[]).map_err(|error| MirrorError::Write(flags.directory.clone(), error))
+}
+
+/// Replaces the DNS name of a Kubernetes Service by its IP address, because containerd does not use the cluster's DNS.
+/// The address stays the same for as long as the Service exists.
+fn for_machines(mut url: Url) -> Result<Url, MirrorError> {
+    if url.domain().is_some_and(|domain| domain.split('.').nth(2) == Some("svc")) {
+        let addresses = url.socket_addrs(|| None).map_err(|error| MirrorError::Resolve(url.to_string(), error))?;
+        if let Some(address) = addresses.first() {
+            // The result is ignored: `set_ip_host` fails only for URLs that cannot have a host, and this URL has one.
+            let _ = url.set_ip_host(address.ip());
+        }
+    }
+    Ok(url)
+}
+
+fn write(directory: &Path, registries: &[String], url: &Url) -> Result<(), MirrorError> {
+    let path = |registry: &String| directory.join(registry).join(FILE);
+    if let Some(registry) = registries.iter().find(|registry| path(registry).exists() && !is_own(&path(registry))) {
+        return Err(MirrorError::Foreign(registry.clone()));
+    }
+    let content = MARK.to_owned() + &roadstead_client::hosts_toml(url.as_str());
+    for registry in registries {
+        let folder = directory.join(registry);
+        replace(&folder, &content).map_err(|error| MirrorError::Write(folder, error))?;
+    }
+    // Removes the `hosts.toml` files that this command once wrote for registries that are no longer listed. They remain
+    // if an earlier run was killed.
+    remove_except(directory, registries).map_err(|error| MirrorError::Write(directory.to_owned(), error))
+}
+
+/// Replaces `hosts.toml` atomically, because containerd reads the file for each pull.
+fn replace(folder: &Path, content: &str) -> io::Result<()> {
+    std::fs::create_dir_all(folder)?;
+    let mut file = tempfile::NamedTempFile::new_in(folder)?;
+    file.write_all(content.as_bytes())?;
+    file.as_file().set_permissions(std::fs::Permissions::from_mode(0o644))?;
+    file.as_file().sync_all()?;
+    file.persist(folder.join(FILE))?;
+    Ok(())
+}
+
+fn remove_except(directory: &Path, registries: &[String]) -> io::Result<()> {
+    for folder in std::fs::read_dir(directory)? {
+        let folder = folder?;
+        let file = folder.path().join(FILE);
+        if is_own(&file) && !registries.iter().any(|registry| folder.file_name() == registry.as_str()) {
+            std::fs::remove_file(file)?;
+            // The registry's folder is removed too: as long as it exists, containerd does not apply the `_default`
+            // configuration to that registry. The removal fails harmlessly if the folder contains other files.
+            drop(std::fs::remove_dir(folder.path()));
+        }
+    }
+    Ok(())
+}
+
+fn is_own(file: &Path) -> bool {
+    std::fs::read_to_string(file).is_ok_and(|text| text.starts_with(MARK))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_its_own_files_are_replaced_and_removed() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        let url = "http://10.96.0.7/all".parse().unwrap();
+        let mirror = |registry: &str| write(directory, &[registry.to_owned()], &url);
+        replace(&directory.join("quay.io"), "server = 'https://other.example'").unwrap();
+
+        mirror("docker.io").unwrap();
+        assert!(matches!(mirror("quay.io"), Err(MirrorError::Foreign(_))));
+        mirror("ghcr.io").unwrap();
+        let exist = || ["docker.io", "ghcr.io", "quay.io"].map(|registry| directory.join(registry).exists());
+        assert_eq!(exist(), [false, true, true]);
+        remove_except(directory, &[]).unwrap();
+        assert_eq!(exist(), [false, false, true]);
+    }
+}

@@ -1,0 +1,83 @@
+//! Opens the bucket or directory of this gateway's region, and the buckets of the other regions.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use opentelemetry::metrics::Meter;
+use roadstead_base::secrets::encryption::Keyring;
+use roadstead_proto::configuration::registry::RegionId;
+use roadstead_storage::ChecksumKeys;
+use roadstead_storage::blob::BlobStore;
+use roadstead_storage::cloud::capabilities::CapabilityAnswer;
+use roadstead_storage::config::{Backend, DiskConfig};
+use roadstead_storage::open::{Opened, open_for_reading};
+
+use super::default_blob_memory::default_blob_memory;
+use crate::directory::Directory;
+use crate::settings::Settings;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BlobsError {
+    #[error("the stored blobs cannot be opened")]
+    Storage(#[from] roadstead_storage::open::OpenError),
+    /// Redirects to the bucket are enabled, but the object store does not accept signed URLs, so every redirected
+    /// client would fail.
+    #[error(
+        "[storage.redirect] is enabled, but the object store rejected a signed URL; set mode = \"never\", or use credentials that can \
+         sign URLs"
+    )]
+    NoSignedUrls,
+}
+
+/// Derives the keys for the checksums of stored blobs from the cluster's secret key. The checksums are keyed hashes,
+/// and their keys are the same in all regions.
+pub(super) fn checksum_keys(keyring: &Keyring) -> ChecksumKeys {
+    let keys = keyring.derived("roadstead checksums v1");
+    ChecksumKeys::new(&keys[0], &keys[1..])
+}
+
+/// The directory for blobs if there is no bucket: the shared directory of a cluster, or else a folder of `directory`.
+pub(super) fn local_directory(settings: &Settings, directory: &Directory) -> PathBuf {
+    let shared = settings.options.cluster.as_ref().and_then(|cluster| cluster.shared_directory.clone());
+    shared.unwrap_or_else(|| directory.blobs())
+}
+
+/// Opens the blob store of this server's region, `own`: a bucket with a cache on the local disk, or else the
+/// [`local_directory`]. Also opens the buckets of the other regions for reading, without sending a request to them.
+pub(crate) async fn open(
+    settings: &Settings,
+    directory: &Directory,
+    own: &RegionId,
+    keyring: &Keyring,
+    meter: &Meter,
+) -> Result<(Opened, HashMap<RegionId, Arc<dyn BlobStore>>), BlobsError> {
+    let keys = &checksum_keys(keyring);
+    let mut config = roadstead_storage::config::Config {
+        memory_bytes: settings.options.blob_memory.map_or_else(default_blob_memory, |size| size.0),
+        min_free_bytes: settings.options.min_free_space.0,
+        ..roadstead_storage::config::Config::local(local_directory(settings, directory))
+    };
+    if let Some(bucket) = &settings.storage.bucket {
+        config.backend = Backend::Cloud(Box::new(bucket.clone()));
+        let max_bytes = settings.options.blob_disk.map(|size| size.0);
+        config.disk = (max_bytes != Some(0)).then_some(DiskConfig { path: directory.disk_tier(), max_bytes });
+    }
+    // The memory for read buffers is at least an eighth of the in-memory blob cache. A machine with more memory usually
+    // has a faster network, and serves more reads at once.
+    config.reader_bytes = config.reader_bytes.max(config.memory_bytes / 8);
+    let opened = roadstead_storage::open(&config, keys, meter).await?;
+    if settings.storage.redirects.is_some() && signs_no_urls(&opened) {
+        return Err(BlobsError::NoSignedUrls);
+    }
+    let mut regions = HashMap::new();
+    for (region, bucket) in settings.storage.regions.iter().filter(|(region, _)| *region != own) {
+        regions.insert(region.clone(), open_for_reading(bucket, keys, meter)?);
+    }
+    Ok((opened, regions))
+}
+
+/// Whether the object store rejects signed URLs, so that redirected clients would fail.
+fn signs_no_urls(storage: &Opened) -> bool {
+    storage.capabilities.is_some_and(|capabilities| capabilities.signed_urls != CapabilityAnswer::Yes)
+}

@@ -1,0 +1,121 @@
+//! Stores the initial configuration and the admin token in the metadata, at the start of `serve` or `gateway`.
+
+use roadstead_api::embedded_secrets::any_part;
+use roadstead_base::secrets::encryption::{Keyring, SealError};
+use roadstead_cli_common::text_forms::ProtectedImages;
+use roadstead_proto::cache::object::DEFAULT_GROUP;
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::configuration::token::TokenHash;
+use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::metadata::{MetaError, MetaStore};
+
+use super::first_start;
+use crate::settings::upstreams::InitialUpstream;
+use crate::settings::{RANDOM_TOKEN, Settings, is_random_token};
+
+/// The groups, registries and upstreams that the metadata holds after start-up, and the warnings that arose on the way.
+#[derive(Debug)]
+pub(crate) struct Configured {
+    pub(crate) configuration: Configuration,
+    /// Messages for the operator.
+    pub(crate) warnings: Vec<String>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConfigureError {
+    #[error("the configuration cannot be read or written")]
+    Metadata(#[from] MetaError),
+    /// The metadata contains no group although one was just created.
+    #[error("the metadata holds no group; start with an empty --data-dir, or restore this one from a copy")]
+    NoGroup,
+    #[error(
+        "the password of upstream `{0}` is the secret key or the admin token, which must not be sent to another server; keep the \
+         password in a file of its own"
+    )]
+    OwnSecret(String),
+    #[error("an upstream's password cannot be sealed")]
+    Seal(#[from] SealError),
+}
+
+/// On a new server, stores the initial group, registry and upstreams. On later starts, only warns if the settings
+/// differ from what is stored.
+pub(crate) async fn configure(
+    meta: &dyn MetaStore,
+    stored: &Configuration,
+    settings: &Settings,
+    keyring: &Keyring,
+    admin_token: Option<&Secret>,
+) -> Result<Configured, ConfigureError> {
+    let mut warnings = Vec::new();
+    let is_own = |text: &str| keyring.has_key(text) || admin_token.is_some_and(|token| token.expose() == text);
+    let reveals = |upstream: &&InitialUpstream| {
+        upstream.credentials.as_ref().is_some_and(|pair| any_part(pair.password.expose(), is_own))
+    };
+    if let Some(upstream) = settings.upstreams.iter().find(reveals) {
+        return Err(ConfigureError::OwnSecret(upstream.settings.name.clone()));
+    }
+    match first_start::first_registry(stored) {
+        None => {
+            meta.propose(Command::Bootstrap(first_start::bootstrap(settings, keyring)?)).await?;
+        }
+        Some((_, upstreams)) if settings.has_configured_upstreams => {
+            warnings.extend(first_start::difference(&settings.upstreams, &upstreams, keyring));
+        }
+        Some(_) => {}
+    }
+    let configuration = meta.configuration(Consistency::Linearizable).await?;
+    warnings.extend(settings_without_effect(settings, &configuration));
+    Ok(Configured { configuration, warnings })
+}
+
+/// Returns warnings about settings that refer to a registry, group or upstream that does not exist.
+pub(crate) fn settings_without_effect(settings: &Settings, configuration: &Configuration) -> Vec<String> {
+    let Configuration { groups, registries, upstreams, .. } = configuration;
+    let mirror = settings.mirror_registry().filter(|id| registries.iter().all(|registry| registry.id != *id));
+    let mirror = mirror
+        .map(|id| format!("mirror_registry is {id}, which does not exist: image names without a prefix are not found"));
+    let has_owner = |ProtectedImages(images): &&ProtectedImages| {
+        let group_of = |upstream: &Upstream| groups.iter().find(|group| group.id == upstream.group);
+        upstreams.iter().any(|upstream| group_of(upstream).is_some_and(|group| images.owner.has(group, upstream)))
+    };
+    let unowned = settings.options.protected_images.iter().filter(|images| !has_owner(images));
+    let unowned = unowned.map(|images| {
+        format!("protected_images has `{images}`, which protects nothing: no upstream belongs to this group, or has this name in the group `{DEFAULT_GROUP}`")
+    });
+    mirror.into_iter().chain(unowned).collect()
+}
+
+/// Stores the admin token of this process. This permanently revokes the previous admin token, and all credentials that
+/// were issued with it. If the new token is refused, the previous one stays valid, and a warning is returned.
+pub(crate) async fn put_admin_token(meta: &dyn MetaStore, token: &Secret) -> Result<Option<String>, ConfigureError> {
+    if !is_random_token(token) {
+        let warning =
+            format!("the admin token of this process could be guessed, and is not accepted: set it to {RANDOM_TOKEN}");
+        tracing::warn!("{warning}");
+        return Ok(Some(warning));
+    }
+    let reason = match meta.propose(Command::SetAdminToken(TokenHash::of(token.expose()))).await {
+        Ok(_) => return Ok(None),
+        Err(MetaError::Refused(Refusal::FormerAdminToken)) => "was replaced or revoked, and is not accepted",
+        Err(MetaError::Refused(Refusal::TokenTaken)) => {
+            "is the value of another token, and does not become the admin token"
+        }
+        Err(MetaError::Refused(Refusal::NoGroup(_))) => return Err(ConfigureError::NoGroup),
+        Err(error) => return Err(error.into()),
+    };
+    let warning = format!(
+        "the admin token of this process {reason}: set the current admin token in its place, or a new random one, which \
+         then replaces the current one"
+    );
+    tracing::warn!("{warning}");
+    Ok(Some(warning))
+}
+
+/// Whether the metadata holds an admin token that differs from `token`.
+pub(crate) fn has_other_admin_token(configuration: &Configuration, token: &Secret) -> bool {
+    configuration.admin_token().is_some_and(|stored| stored.hash != TokenHash::of(token.expose()))
+}

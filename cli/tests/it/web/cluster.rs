@@ -1,0 +1,35 @@
+//! The page of the cluster.
+
+use roadstead_testkit::Roadstead;
+
+use super::Visitor;
+use crate::cluster::world::Cluster;
+use crate::world::World;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_server_has_a_cluster_page_and_a_reader_is_told_what_it_lacks() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    assert_eq!(admin.open("/ui/cluster").await.headline(), "The server answers.");
+    assert!(admin.open("/ui/cluster/space").await.html.contains("Nothing is stored yet."));
+
+    let page = Visitor::with_role(&world, &roadstead, "reader").await.open("/ui/cluster").await;
+    assert_eq!(page.headline(), "Only admins see the gateways and nodes.");
+    assert!(page.html.contains("Certificates") && !page.html.contains("Region"), "{}", page.html);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cluster_page_names_the_leader_and_a_node_that_does_not_answer() {
+    const TOKEN: &str = "rst_0123456789abcdefghijklmnopqrstuvwxyzABCD";
+    let cluster = Cluster::new().await;
+    let node = cluster.create();
+    let mut gateway = cluster.bare_gateway("gw-a", &[&node.address, "127.0.0.1:1"]);
+    gateway.env("ROADSTEAD_ADMIN_TOKEN", TOKEN);
+    let gateway = Roadstead::start(gateway);
+
+    let page = Visitor::sign_in(&cluster.world, &gateway, TOKEN).await.open("/ui/cluster").await;
+    assert_eq!(page.headline(), "The node 127.0.0.1:1 does not answer.");
+    assert!(page.html.contains("<b>leader</b>") && page.html.contains("the authority of the cluster"), "{}", page.html);
+    assert!(page.html.contains("Changes need the only voter"), "{}", page.html);
+}

@@ -1,0 +1,60 @@
+//! Rewrites the errors of the HTTP and TLS libraries for operators.
+
+/// Replacements in error texts, applied in order. The empty ones remove prefixes that the libraries add, and that say
+/// nothing about the cause.
+const REPLACEMENTS: [(&str, &str); 18] = [
+    ("transport error: ", ""),
+    ("HTTP error: ", ""),
+    ("Server returned non-2xx status code: ", ""),
+    ("error sending request: ", ""),
+    ("client error (Connect): ", ""),
+    ("client error (SendRequest): ", ""),
+    ("client error (Canceled): ", ""),
+    ("tcp connect error: ", ""),
+    ("dns error: ", ""),
+    ("error resolving DNS: ", ""),
+    ("other error: ", ""),
+    ("error decoding response body: ", ""),
+    ("request or response body error: ", ""),
+    ("failed to lookup address information", "the host name cannot be resolved"),
+    (
+        "received corrupt message of type InvalidContentType",
+        "it answers without TLS: if it is a plain HTTP server, begin its URL with http://",
+    ),
+    ("certificate: UnknownIssuer", "certificate: no trusted authority has signed it"),
+    ("certificate: BadSignature", "certificate: its signature is wrong"),
+    ("invalid peer certificate", "its certificate is not accepted"),
+];
+
+/// Rewrites the error text of a failed connection in plain words. Text that is not recognised stays unchanged.
+pub fn plain_error(error: &str) -> String {
+    let text = REPLACEMENTS.iter().fold(error.to_owned(), |text, (from, to)| text.replace(from, to));
+    let text = text.split_once(" (os error ").map_or(text.as_str(), |(before, _)| before);
+    match text.split_once("received fatal alert: ").or_else(|| text.split_once("peer is incompatible: ")) {
+        Some((_, name)) => format!("the TLS handshake fails:{}", name.chars().map(spaced).collect::<String>()),
+        None => text.to_owned(),
+    }
+    .replace("unknown c a", "unknown CA")
+}
+
+/// Begins a new word at each capital letter of a name such as `CertificateRequired`.
+fn spaced(letter: char) -> String {
+    if letter.is_ascii_uppercase() { format!(" {}", letter.to_ascii_lowercase()) } else { letter.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_cause_is_left() {
+        for (cause, expected) in [
+            ("tcp connect error: Connection refused (os error 111)", "Connection refused"),
+            ("received fatal alert: CertificateRequired", "the TLS handshake fails: certificate required"),
+            ("received fatal alert: UnknownCA", "the TLS handshake fails: unknown CA"),
+            ("something new", "something new"),
+        ] {
+            assert_eq!(plain_error(&format!("error sending request: client error (Connect): {cause}")), expected);
+        }
+    }
+}

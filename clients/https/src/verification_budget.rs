@@ -1,0 +1,55 @@
+//! Limits the work that webpki spends on one server's certificate chain to milliseconds. webpki's own limits (100
+//! signatures, 200,000 steps) let a hostile server block a thread that also serves pulls for seconds.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use rustls::pki_types::{AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm};
+use webpki::{Error, ExtendedKeyUsageValidator, KeyPurposeIdIter, KeyUsage};
+
+/// The maximum work for verifying one certificate chain, in steps. Each certificate that webpki visits costs one step,
+/// and each signature check costs two. The longest chain that webpki accepts takes 21 steps.
+const STEPS_MAX: usize = 22;
+
+/// Counts the steps of one verification. webpki has no budget parameter, so they are counted in two of its callbacks:
+/// the check of the extended key usage, and the signature algorithm.
+#[derive(Debug, Default)]
+pub(crate) struct Budget(AtomicUsize);
+
+impl Budget {
+    fn take(&self, steps: usize) -> bool {
+        self.0.fetch_add(steps, Ordering::Relaxed) + steps <= STEPS_MAX
+    }
+
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.0.load(Ordering::Relaxed) > STEPS_MAX
+    }
+}
+
+impl ExtendedKeyUsageValidator for Budget {
+    fn validate(&self, purposes: KeyPurposeIdIter<'_, '_>) -> Result<(), Error> {
+        if self.take(1) {
+            KeyUsage::server_auth().validate(purposes)
+        } else {
+            Err(Error::MaximumPathBuildCallsExceeded)
+        }
+    }
+}
+
+/// Wraps a signature algorithm and counts its checks against the work budget of one certificate chain. Once the budget
+/// is used up, every signature is refused.
+#[derive(Debug)]
+pub(crate) struct Budgeted<'a>(pub(crate) &'a dyn SignatureVerificationAlgorithm, pub(crate) &'a Budget);
+
+impl SignatureVerificationAlgorithm for Budgeted<'_> {
+    fn verify_signature(&self, key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), InvalidSignature> {
+        if self.1.take(2) { self.0.verify_signature(key, message, signature) } else { Err(InvalidSignature) }
+    }
+
+    fn public_key_alg_id(&self) -> AlgorithmIdentifier {
+        self.0.public_key_alg_id()
+    }
+
+    fn signature_alg_id(&self) -> AlgorithmIdentifier {
+        self.0.signature_alg_id()
+    }
+}

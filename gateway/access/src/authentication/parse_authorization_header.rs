@@ -1,0 +1,103 @@
+//! The credentials of a request (RFC 9110 section 11.4).
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use roadstead_proto::configuration::secret::Secret;
+
+/// The credentials in `Authorization`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Presented {
+    /// The password of Basic credentials. The user name is ignored.
+    Basic(Secret),
+    Bearer(Secret),
+}
+
+/// The kind of a password or token, by its prefix.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CredentialKind {
+    /// An access token that Roadstead stores. A token whose value was chosen by hand may lack the usual prefix.
+    Token,
+    GitLabJob,
+    /// A JSON Web Token: a Roadstead JWT, or an ID token of a provider.
+    Jwt,
+}
+
+impl CredentialKind {
+    pub fn of(text: &str) -> Self {
+        if text.starts_with("glcbt-") {
+            Self::GitLabJob
+        } else if text.starts_with("eyJ") {
+            Self::Jwt
+        } else {
+            Self::Token
+        }
+    }
+}
+
+impl Presented {
+    /// Parses a value of `Authorization`. Returns `None` unless it holds Basic or Bearer credentials.
+    pub fn parse(value: &str) -> Option<Self> {
+        let (scheme, credentials) = value.split_once(' ')?;
+        if scheme.eq_ignore_ascii_case("bearer") {
+            return Some(Self::Bearer(Secret::new(credentials.trim())));
+        }
+        if !scheme.eq_ignore_ascii_case("basic") {
+            return None;
+        }
+        let pair = Secret::new(String::from_utf8(STANDARD.decode(credentials.trim()).ok()?).ok()?);
+        let (_, password) = pair.expose().split_once(':')?;
+        Some(Self::Basic(Secret::new(password)))
+    }
+
+    /// The password or token.
+    pub fn secret(&self) -> &Secret {
+        match self {
+            Self::Basic(secret) | Self::Bearer(secret) => secret,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn the_prefix_determines_the_kind() {
+        for (text, kind) in [
+            ("rst_abc", CredentialKind::Token),
+            ("chosen by hand", CredentialKind::Token),
+            ("glcbt-64_x", CredentialKind::GitLabJob),
+            ("glcbt-eyJhbGciOiJ", CredentialKind::GitLabJob),
+            ("eyJhbGciOiJ", CredentialKind::Jwt),
+            ("", CredentialKind::Token),
+        ] {
+            assert_eq!(CredentialKind::of(text), kind, "{text}");
+        }
+    }
+
+    #[test]
+    fn other_schemes_and_malformed_credentials_are_rejected() {
+        let no_colon = format!("Basic {}", STANDARD.encode("nocolon"));
+        for value in ["", "Bearer", "Digest x", "Basic !!!", &no_colon] {
+            assert_eq!(Presented::parse(value), None, "{value}");
+        }
+    }
+
+    proptest! {
+        /// Both schemes are accepted in any letter case, with any user name.
+        #[test]
+        fn both_schemes_carry_a_token(
+            user in "[^:]{0,9}",
+            token in "[!-~]{1,40}",
+            basic in "(?i-u:basic) {1,3}",
+            bearer in "(?i-u:bearer) {1,3}",
+        ) {
+            let pair = STANDARD.encode(format!("{user}:{token}"));
+            let parsed = |value: String| Presented::parse(&value).map(|parsed| parsed.secret().expose().to_owned());
+            prop_assert_eq!(parsed(format!("{basic}{pair}")), Some(token.clone()));
+            prop_assert_eq!(parsed(format!("{bearer}{token}")), Some(token));
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! A CI job or a person that an identity provider confirmed.
+
+use std::sync::Arc;
+
+use roadstead_proto::time::Timestamp;
+
+use crate::authentication::jwt::Subject;
+
+/// A CI job or a person that an identity provider confirmed. The variant of `subject` says which of the two it is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExternalIdentity {
+    /// Identifies the sign-in rule or the GitLab project from which this job or person gets its group and role.
+    pub subject: Subject,
+    /// The name of the job or person in logs and audit records, such as `platform/ci job 123`.
+    pub name: Arc<str>,
+    /// When the presented token expires, if known.
+    pub ends_at: Option<Timestamp>,
+}
+
+/// The words in a CI job's name that separate its account from the individual job, as in `platform/ci job 123`.
+const SEPARATORS: [&str; 3] = [" job ", " run ", " in pod "];
+
+/// The account in the name of a job: the project, the repository or the service account.
+pub fn job_account(name: &str) -> &str {
+    SEPARATORS.iter().find_map(|separator| Some(name.rsplit_once(separator)?.0)).unwrap_or(name)
+}

@@ -1,0 +1,197 @@
+//! Tries a proposed rule against past pulls. For a rule of an upstream, finds the pulls that it would have refused. For
+//! a rule of a registry, finds the pulls that it would have applied to.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashSet};
+
+use roadstead_api::{DeniedImage, RuleTrial};
+use roadstead_proto::configuration::registry::{Registry, UpstreamId};
+use roadstead_proto::configuration::rule::{
+    Effect, ImageRules, RegistryRules, Rule, Rules, RulesError, UpstreamPolicy,
+};
+use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::records::statistics::{Counts, team};
+use roadstead_proto::time::Timestamp;
+
+use crate::adoption::weeks::{AccountPulls, PulledImage, WeekOfPulls, principal_pulls};
+use crate::adoption::work_limit::WorkLimit;
+
+/// The maximum number of (image, principal) rows in the result of a rule's dry run. Each row takes some 200 bytes in
+/// the response.
+const REFUSED_MAX: usize = 20_000;
+
+/// Whether the rule applies to the pull of an image by an account.
+type Applies = Box<dyn Fn(&PulledImage, &str) -> bool + Send + Sync>;
+
+/// Accumulates the past pulls that a proposed rule would have affected, one week at a time.
+pub struct RuleTrialReport {
+    /// If the proposed rule is for an upstream, only pulls from that upstream are counted. `None` if the rule is for a
+    /// registry, because the statistics query then already selects that registry's pulls.
+    upstream: Option<UpstreamId>,
+    applies: Applies,
+    work: WorkLimit,
+    upstream_pulls: u64,
+    total: Counts,
+    refused: BTreeMap<(PulledImage, String), Counts>,
+    is_complete: bool,
+}
+
+impl RuleTrialReport {
+    /// Starts a dry run of `rule` against past pulls, as if it were appended to the rules of `upstream`.
+    pub fn new(upstream: &Upstream, rule: Rule) -> Result<Self, RulesError> {
+        let mut proposed = upstream.settings.clone();
+        proposed.rules = Rules::new([proposed.rules.as_slice(), &[rule]].concat())?;
+        let [current, proposed] = [&upstream.settings, &proposed].map(|settings| settings.policy());
+        let applies = move |image: &PulledImage, _: &str| {
+            let allows = |policy: &UpstreamPolicy| policy.decide(&image.repository, image.tag.as_ref()).allowed;
+            // A pull that the current rules already refuse does not count as an effect of the new rule.
+            allows(&current) && !allows(&proposed)
+        };
+        Ok(Self::empty(Some(upstream.id), Box::new(applies)))
+    }
+
+    /// Starts a dry run of `rule` against past pulls, as if it were added to the rules of `registry`. If `rule` has a
+    /// future start date, all rules are evaluated as of that date.
+    pub fn of_registry(registry: &Registry, rule: Rule, now: Timestamp) -> Result<Self, RulesError> {
+        let effect = rule.effect;
+        let at = rule.from.map_or(now, |from| from.max(now));
+        let mut rules = registry.rules.to_vec();
+        rules.retain(|other| !other.has_subject_of(&rule));
+        // The new rule is put first, so that validation errors call it "rule 1", as they do when the rule is really
+        // added.
+        rules.insert(0, rule);
+        let rules = RegistryRules::new(rules)?;
+        let applies = move |image: &PulledImage, account: &str| {
+            let rules = ImageRules::of_client(&rules, || account.to_owned(), at).with_name(&image.repository);
+            let tag = image.tag.as_ref();
+            let is_reached = effect == Effect::Deny || effect == Effect::Replace || rules.verdict(tag).is_none();
+            is_reached && rules.deciding(effect, tag, at).is_some_and(|deciding| deciding.number == 1)
+        };
+        Ok(Self::empty(None, Box::new(applies)))
+    }
+
+    fn empty(upstream: Option<UpstreamId>, applies: Applies) -> Self {
+        Self {
+            upstream,
+            applies,
+            work: WorkLimit::default(),
+            upstream_pulls: 0,
+            total: Counts::default(),
+            refused: BTreeMap::new(),
+            is_complete: true,
+        }
+    }
+
+    pub async fn add(&mut self, week: WeekOfPulls) {
+        self.is_complete &= week.is_complete;
+        // Tag lookups count as well as pulls, because the rule also applies to a client that has the image and only
+        // looks up its tag.
+        for AccountPulls { image, account, counts, .. } in week.pulls.into_iter().chain(week.lookups) {
+            if self.upstream.is_some_and(|upstream| upstream != image.upstream) {
+                continue;
+            }
+            let Some(applies) = self.work.run(|| (self.applies)(&image, &account)).await else {
+                self.is_complete = false;
+                return;
+            };
+            self.upstream_pulls = self.upstream_pulls.saturating_add(counts.pulls);
+            if !applies {
+                continue;
+            }
+            self.total.add(counts);
+            let key = (image, account);
+            if self.refused.len() < REFUSED_MAX || self.refused.contains_key(&key) {
+                self.refused.entry(key).or_default().add(counts);
+            } else {
+                self.is_complete = false;
+            }
+        }
+    }
+
+    pub fn finish(self, days: u32) -> RuleTrial {
+        let keys = || self.refused.keys();
+        let principals: HashSet<_> = keys().map(|(image, account)| (image.group, account)).collect();
+        let teams: HashSet<_> = keys().map(|(image, account)| (image.group, team(account))).collect();
+        let images: HashSet<_> = keys().map(|(image, _)| (&image.repository, &image.tag)).collect();
+        let refused = self.refused.iter().map(|((image, account), counts)| DeniedImage {
+            group_id: image.group.0,
+            image: image.repository.to_string(),
+            tag: image.tag.as_ref().map(ToString::to_string),
+            by: principal_pulls(account, *counts),
+        });
+        let mut refused: Vec<DeniedImage> = refused.collect();
+        refused.sort_by_key(|one| Reverse(one.by.pulls));
+        RuleTrial {
+            days: days.into(),
+            upstream_pulls: self.upstream_pulls,
+            pulls: self.total.pulls,
+            principals: principals.len() as u64,
+            teams: teams.len() as u64,
+            images: images.len() as u64,
+            last_pulled_at: (!self.total.is_zero()).then(|| Timestamp(self.total.last_pulled_at).into()),
+            refused,
+            has_other_groups: false,
+            is_complete: self.is_complete,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_proto::configuration::registry::{GroupId, RegistryId};
+    use roadstead_proto::configuration::upstream::UpstreamSettings;
+    use roadstead_proto::day::Day;
+    use roadstead_proto::epoch::Epoch;
+
+    use super::*;
+
+    fn week() -> WeekOfPulls {
+        let pulls = [
+            (1, "library/python", "3.13", 1),
+            (1, "library/python", "3.11", 2),
+            (1, "library/python", "", 4),
+            (1, "library/ruby", "3", 8),
+            (2, "library/python", "3.13", 16),
+        ];
+        let pulls = pulls.map(|(upstream, repository, tag, pulls)| AccountPulls {
+            image: PulledImage {
+                group: GroupId(1),
+                upstream: UpstreamId(upstream),
+                repository: repository.parse().unwrap(),
+                tag: tag.parse().ok(),
+            },
+            registry: RegistryId(1),
+            account: "token:ci".to_owned(),
+            counts: Counts { pulls, ..Counts::default() },
+        });
+        WeekOfPulls { from: Day(1), to: Day(7), pulls: pulls.into(), lookups: Vec::new(), is_complete: true }
+    }
+
+    #[tokio::test]
+    async fn a_trial_decides_as_a_pull_does() {
+        for (current, added, expected) in [
+            (&[][..], "deny python", 1 + 2 + 4),
+            (&[], "deny docker.io/library/python:3.11", 2),
+            (&[], "deny node", 0),
+            (&[], "allow python", 8),
+            (&["deny python:3.11"], "deny python", 1 + 4),
+            (&["allow **", "allow python:3.13"], "deny python", 2),
+        ] {
+            let mut settings = UpstreamSettings::new("hub", "https://docker.io".parse().unwrap());
+            settings.rules = Rules::new(current.iter().map(|rule: &&str| rule.parse().unwrap()).collect()).unwrap();
+            let now = Timestamp(0);
+            let upstream = Upstream {
+                id: UpstreamId(1),
+                group: GroupId(1),
+                settings,
+                epoch: Epoch(1),
+                created_at: now,
+                updated_at: now,
+            };
+            let mut report = RuleTrialReport::new(&upstream, added.parse().unwrap()).unwrap();
+            report.add(week()).await;
+            let trial = report.finish(7);
+            assert_eq!((trial.pulls, trial.upstream_pulls), (expected, 15), "{current:?} {added}");
+        }
+    }
+}

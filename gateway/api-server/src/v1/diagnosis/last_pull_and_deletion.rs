@@ -1,0 +1,122 @@
+//! Searches the recent history of an image: whether a pull succeeded, which pull failed last, and when the image was
+//! last deleted from the cache.
+
+use std::time::Duration;
+
+use roadstead_api::{Deletion, Pulled, PulledQuery, RecordBody, RecordKind, Story, v1};
+use roadstead_proto::configuration::registry::{GroupId, RegistryId};
+use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::image::reference::{ImageReference, with_reference};
+use roadstead_proto::limits;
+use roadstead_proto::records::story::search::{STORIES_FOUND_MAX, StoryQuery};
+use roadstead_proto::records::story::search_terms::SearchTerms;
+use roadstead_proto::time::Timestamp;
+use roadstead_records::audit::read::{AuditFilter, AuditSearch};
+
+use super::why_cause_and_visibility;
+use crate::call::DiagnosisCall;
+use crate::error::ApiError;
+use crate::reply::Reply;
+use crate::router::Route;
+use crate::v1::reports::audit::read_error;
+
+/// How long the search for a failed pull may take while the client waits.
+const LOOK_FOR: Duration = Duration::from_secs(2);
+/// How far back to search for a successful pull. The span is short because the result comes from the audit log, which
+/// callers with the reader role may not read directly.
+const SUCCESSES_OF: Duration = Duration::from_hours(1);
+/// Maximum number of audit records that one search reads. Records of other tags and of similar names count towards it.
+const RECORDS_MAX: usize = 1000;
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![Route::with(v1::SHOW_PULLED, pulled)]
+}
+
+fn search(registry: RegistryId, repository: &RepositoryName, from: Timestamp, now: Timestamp) -> AuditSearch {
+    let filter = AuditFilter {
+        kind: Some(RecordKind::Pull),
+        registry: Some(registry.0),
+        image: repository.as_str().parse().ok(),
+        ..AuditFilter::default()
+    };
+    AuditSearch { from, to: Timestamp(now.0 + 1), filter, skip: 0, take: RECORDS_MAX }
+}
+
+async fn pulled(
+    call: DiagnosisCall,
+    PulledQuery { registry_id, image, since_ms }: PulledQuery,
+) -> Result<Reply, ApiError> {
+    let image: ImageReference = image.parse().map_err(|_| ApiError::invalid("image"))?;
+    let repositories = Vec::from_iter(image.repository.official().into_iter().chain([image.repository.clone()]));
+    let registry = call.registry(&call.configuration().await?, registry_id)?;
+    let now = call.common.clock.now();
+    let mut pulled = false;
+    if let Some(since) = since_ms {
+        let query = search(registry.id, &image.repository, Timestamp(since).max(now.before(SUCCESSES_OF)), now);
+        let found = call.services.audit_reader.read(call.caller.group, &query).await.map_err(read_error)?;
+        // Only successful requests count. If this cache refuses a request, the client may still get the image from
+        // another registry, but that is not a pull through this cache.
+        pulled = found.records.iter().any(|record| {
+            let RecordBody::Pull(pull) = &record.body else { return false };
+            let requested = pull.requested.as_deref().and_then(|name| name.split([':', '@']).next());
+            pull.status < 400 && repositories.iter().any(|name| requested.unwrap_or(&pull.image) == name.as_str())
+        });
+    }
+    let session = &call.services.session;
+    let is_alone = session.neighbours(&session.fleet()).next().is_none();
+    let delay_seconds = if is_alone { 0 } else { limits::AUDIT_SEGMENT_AGE.as_secs() };
+    Reply::json(&Pulled { pulled, now_ms: now.0, delay_seconds })
+}
+
+/// Returns the record of the last failed pull of any of the `references` in a repository, with its steps and its cause.
+pub(super) async fn last_failure(
+    call: &DiagnosisCall,
+    registry: RegistryId,
+    repository: &RepositoryName,
+    references: &[Reference],
+) -> Option<Story> {
+    let now = call.common.clock.now();
+    let reference = references.iter().find(|reference| reference.tag().is_some()).cloned();
+    let image = ImageReference { registry: Some(registry), namespace: None, repository: repository.clone(), reference };
+    let query = StoryQuery {
+        terms: SearchTerms::of_image(image),
+        last_failures_since: Some(now.before(limits::FAILURES_SHOWN_FOR)),
+        now,
+        limit: STORIES_FOUND_MAX,
+        ..StoryQuery::default()
+    };
+    let (found, _) = tokio::time::timeout(LOOK_FOR, why_cause_and_visibility::search(call, query)).await.ok()?;
+    let story = found.stories.into_iter().find(|story| {
+        let is_of_image = story.reference.as_ref().is_some_and(|reference| references.contains(reference));
+        story.has_failed
+            && is_of_image
+            && story.repository.as_ref() == Some(repository)
+            && now.since(story.at) <= limits::FAILURES_SHOWN_FOR
+    })?;
+    Some(why_cause_and_visibility::shown(story, Some(&call.caller)))
+}
+
+/// The last deletion of an image from the cache of one of the group's upstreams, from the audit log.
+pub(super) async fn last_deletion(
+    call: &DiagnosisCall,
+    group: GroupId,
+    repository: &RepositoryName,
+    reference: &Reference,
+) -> Option<Deletion> {
+    let now = call.common.clock.now();
+    let filter = AuditFilter { kind: Some(RecordKind::Change), group: Some(group.0), ..AuditFilter::default() };
+    let query = AuditSearch {
+        from: now.before(limits::FAILURES_SHOWN_FOR),
+        to: Timestamp(now.0 + 1),
+        filter,
+        skip: 0,
+        take: RECORDS_MAX,
+    };
+    let read = tokio::time::timeout(LOOK_FOR, call.services.audit_reader.read(call.caller.group, &query)).await;
+    let name = Some(with_reference(repository.as_str(), &reference.to_string()));
+    let record = read.ok()?.ok()?.records.into_iter().find(|record| {
+        matches!(&record.body, RecordBody::Change(change)
+            if change.action == "cache_entry.delete" && change.outcome == "ok" && change.object.name == name)
+    })?;
+    Some(Deletion { by: record.principal.short(), at: record.at })
+}

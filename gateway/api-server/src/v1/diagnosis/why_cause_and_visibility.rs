@@ -1,0 +1,228 @@
+//! Finds the cause of a failed or slow pull in the stories (the recorded steps of such pulls), and decides who may read
+//! which stories.
+//!
+//! | caller | reads |
+//! |---|---|
+//! | admin | all stories, with internal addresses |
+//! | maintainer | those of the group |
+//! | reader | its own; by request id or image also others of the group, without their principal and address |
+//! | no token | by request id or image: those of anonymous pulls from its own address, at registries that it may pull from |
+
+use std::time::Duration;
+
+use roadstead_access::authentication::{AuthenticatedPrincipal, Principal};
+use roadstead_access::authorization;
+use roadstead_api::{self as api, CauseCount, Step, Story, Why, WhyQuery, v1};
+use roadstead_metadata::snapshot::Snapshot;
+use roadstead_proto::configuration::token::Role;
+use roadstead_proto::limits;
+use roadstead_proto::records::story::search::{FoundStories, STORIES_FOUND_MAX, StoryQuery};
+use roadstead_proto::records::story::search_terms::SearchTerms;
+use roadstead_proto::records::story::{self, ANONYMOUS, Cause};
+use roadstead_proto::time::{Timestamp, millis};
+
+use super::story_outline::outline;
+use crate::call::DiagnosisCall;
+use crate::error::ApiError;
+use crate::reply::Reply;
+use crate::router::{AnonymousCall, Route};
+
+const STORIES_DEFAULT: usize = 20;
+/// The pause before each search of the recorded pull failures by an anonymous caller. Such searches also run one at a
+/// time, because each reads all records.
+const ANONYMOUS_SEARCH_PAUSE: Duration = Duration::from_millis(200);
+const WENT_ON: &str = " The client printed another error: after a mirror fails, it goes on to the next registry and reports only that one.";
+const NAME_THE_IMAGE: &str =
+    " The error is from Docker Hub and names no image: search for the image's name to be sure.";
+const NO_STORY: &str = "The pull may have succeeded, missed Roadstead, or used a registry of another group. Stories are kept for at \
+                        most 7 days. A maintainer sees those of the whole group, and an admin all.";
+const SURVIVED: &str = "A client goes on without a build cache or a signature, and after a retry or a fallback that works. To see the \
+                        failed requests for an image, search for its name.";
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![Route::with(v1::WHY, why).or_anonymous(why_without_token)]
+}
+
+fn account(caller: &AuthenticatedPrincipal) -> String {
+    caller.name().with_kind(caller.name().account)
+}
+
+fn query_of(
+    now: Timestamp,
+    snapshot: &Snapshot,
+    WhyQuery { text, cause, limit }: WhyQuery,
+) -> Result<StoryQuery, ApiError> {
+    let text = text.unwrap_or_default();
+    let terms = SearchTerms::of(&text).with_prefixes(|prefix| snapshot.prefixes.get(prefix));
+    if terms.is_empty() && !text.trim().is_empty() {
+        return Err(ApiError::field("text", "has no request ID, no image and no known message of a client"));
+    }
+    let limit = limit.map_or(STORIES_DEFAULT, |limit| usize::try_from(limit).unwrap_or(STORIES_FOUND_MAX));
+    Ok(StoryQuery { terms, cause: cause.map(Into::into), now, limit, ..StoryQuery::default() })
+}
+
+/// Searches the stories (records of failed or slow pulls) that the caller may read. Also returns whether the search was
+/// complete.
+pub(super) async fn search(call: &DiagnosisCall, mut query: StoryQuery) -> (FoundStories, bool) {
+    let caller = &call.caller;
+    query.group = (caller.role != Role::Admin).then_some(caller.group);
+    if caller.role == Role::Reader && !query.terms.is_specific() {
+        query.account = Some(account(caller));
+    }
+    let _slot = call.services.story_searches.take(&Some(caller.group)).await;
+    call.services.stories.search(&query).await
+}
+
+async fn why(call: DiagnosisCall, query: WhyQuery) -> Result<Reply, ApiError> {
+    let query = query_of(call.common.clock.now(), &call.common.snapshots.current(), query)?;
+    Reply::json(&find_cause(query, Some(&call.caller), |query| search(&call, query)).await)
+}
+
+async fn why_without_token(call: AnonymousCall, query: WhyQuery) -> Result<Reply, ApiError> {
+    let query = query_of(call.common.clock.now(), &call.common.snapshots.current(), query)?;
+    let terms = &query.terms;
+    let needs_no_story = terms.cause_at_client().is_some() || terms.is_unauthorized() || terms.shows_no_failure();
+    if !terms.is_specific() && !needs_no_story {
+        return Err(ApiError::Unauthorized);
+    }
+    Reply::json(&find_cause(query, None, |query| search_anonymous(&call, query)).await)
+}
+
+/// Looks for a recorded pull failure that matches the error text that a user has supplied. If no recent one matches,
+/// any recent failure of the same image is looked for: a client whose mirror fails tries the next registry, and prints
+/// only that registry's error.
+async fn find_cause<F: Future<Output = (FoundStories, bool)>>(
+    query: StoryQuery,
+    caller: Option<&AuthenticatedPrincipal>,
+    search: impl Fn(StoryQuery) -> F,
+) -> Why {
+    let (found, is_complete) = search(query.clone()).await;
+    // When Roadstead fails as a mirror, the client tries the next registry and prints only that registry's error.
+    let since = query.now.before(limits::RECENT_FAILURE_AGE);
+    let is_from_hub = query.terms.is_from_docker_hub();
+    let hint = if is_from_hub { NAME_THE_IMAGE } else { "" };
+    let has_recent = found.stories.iter().any(|story| story.at >= since);
+    if let Some(terms) = query.terms.at_mirror().filter(|_| is_from_hub || !has_recent) {
+        // If the error text is from Docker Hub, Docker used this cache as a mirror first. Docker sends no token to a
+        // mirror, so only anonymous pulls are searched.
+        let account = is_from_hub.then(|| ANONYMOUS.to_owned());
+        let recent = StoryQuery { terms: terms.clone(), account, last_failures_since: Some(since), ..query.clone() };
+        let (mut found, is_complete) = search(recent).await;
+        found.stories.retain(|story| !is_from_hub || story.account == ANONYMOUS);
+        if !found.stories.is_empty() {
+            let why = answer(&terms, found, is_complete, caller);
+            return Why { is_certain: false, advice: why.advice + WENT_ON + hint, ..why };
+        }
+    }
+    let why = answer(&query.terms, found, is_complete, caller);
+    Why { is_certain: why.is_certain && !is_from_hub, advice: why.advice + hint, ..why }
+}
+
+async fn search_anonymous(call: &AnonymousCall, query: StoryQuery) -> (FoundStories, bool) {
+    let AnonymousCall { client, is_anonymous_pull_on, .. } = *call;
+    let snapshot = call.common.snapshots.current();
+    let is_open =
+        |registry| authorization::may_pull_from(&snapshot, &Principal::Anonymous, registry, is_anonymous_pull_on);
+    if !query.terms.is_specific() || !snapshot.registries.keys().copied().any(is_open) {
+        return (FoundStories::default(), true);
+    }
+    let query = StoryQuery { account: Some(ANONYMOUS.to_owned()), client: Some(client), ..query };
+    let _slot = call.services.story_searches.take(&None).await;
+    tokio::time::sleep(ANONYMOUS_SEARCH_PAUSE).await;
+    let (FoundStories { mut stories, .. }, is_complete) = call.services.stories.search(&query).await;
+    // Filtering by address is not enough, because all clients behind an untrusted proxy share one address. Only
+    // failures at registries that allow anonymous pulls are returned.
+    stories.retain(|story| story.registry.map_or(is_anonymous_pull_on, is_open));
+    (FoundStories { stories, ..FoundStories::default() }, is_complete)
+}
+
+fn answer(terms: &SearchTerms, found: FoundStories, is_complete: bool, caller: Option<&AuthenticatedPrincipal>) -> Why {
+    let FoundStories { mut stories, causes } = found;
+    let is_named = stories.first().is_some_and(|story| terms.names(story));
+    let at_client = terms.cause_at_client().filter(|_| !is_named);
+    let (cause, summary) = match (at_client, stories.first()) {
+        (Some(cause), _) => (Some(cause), summary_at_client(cause)),
+        (None, Some(story)) => (Some(story.cause), &*story.summary),
+        (None, None) if terms.is_unauthorized() => (Some(Cause::SignIn), "The client has sent no valid token."),
+        (None, None) if terms.shows_no_failure() => (None, "The text shows no known error that stopped a pull."),
+        (None, None) => (None, "No failed or slow request that the caller may see fits this."),
+    };
+    let summary = summary.to_owned();
+    let cause = cause.map(api::Cause::from);
+    let without_cause = if terms.shows_no_failure() { SURVIVED } else { NO_STORY };
+    stories.retain(|_| at_client.is_none());
+    let is_certain = stories.first().map_or(at_client.is_some() || terms.is_specific(), |story| terms.identify(story));
+    let count = |(cause, count): (Cause, story::search::CauseCount)| CauseCount {
+        cause: cause.into(),
+        requests: count.requests,
+        first_at: count.first_at.into(),
+    };
+    let registry = stories.first().and_then(|story| story.registry).map(|id| id.0);
+    let advice = cause.map_or_else(|| without_cause.to_owned(), |cause| cause.advice(&summary, registry));
+    Why {
+        cause,
+        advice: stories.first().and_then(unknown_prefix).unwrap_or_default() + &advice,
+        summary,
+        is_certain,
+        is_complete,
+        stories: stories.into_iter().map(|story| shown(story, caller)).collect(),
+        last_hour: causes.into_iter().map(count).collect(),
+    }
+}
+
+fn summary_at_client(cause: Cause) -> &'static str {
+    match cause {
+        Cause::ClientDiskFull => "The disk of the machine that pulls is full.",
+        Cause::ClientPlainHttp => "The client expects HTTPS, but the server speaks plain HTTP.",
+        Cause::ClientPlatform => {
+            "The image has no variant for the client's platform: its processor and operating system."
+        }
+        Cause::ClientUnpack => "The client has downloaded the image, but cannot unpack it.",
+        Cause::ClientSettings => "The client's own setup stops the pull.",
+        _ => "The client does not reach the server that it names, or does not trust it.",
+    }
+}
+
+/// Returns a hint if a failed pull probably had a typing error in the path prefix that selects the virtual registry.
+/// The gateway reads an unknown prefix as part of the repository name. A first segment that is followed by `library` or
+/// by a host name was probably meant as a prefix.
+fn unknown_prefix(story: &story::Story) -> Option<String> {
+    let (first, rest) = story.repository.as_ref()?.as_str().split_once('/')?;
+    let (second, _) = rest.split_once('/')?;
+    (story.has_failed && !first.contains('.') && (second == "library" || second.contains('.')))
+        .then(|| format!("`{first}` was read as a part of the image's name. If it is meant as a prefix, correct it. "))
+}
+
+/// Converts the record of a failed or slow pull to its API form, without the details and names that the caller may not
+/// see.
+pub(super) fn shown(mut story: story::Story, caller: Option<&AuthenticatedPrincipal>) -> Story {
+    let sees_names = caller.is_none_or(|caller| caller.role > Role::Reader || account(caller) == story.account);
+    if caller.is_none_or(|caller| caller.role != Role::Admin) {
+        for step in &mut story.steps {
+            step.detail = None;
+        }
+    }
+    let step = |step: story::Step| Step {
+        after_ms: Some(millis(step.after)),
+        detail: step.detail.clone(),
+        ..Step::foreseen(step)
+    };
+    Story {
+        outline: outline(&story),
+        at: story.at.into(),
+        request_id: story.request_id,
+        gateway: story.gateway,
+        registry_id: story.registry.map(|id| id.0),
+        repository: story.repository.map(|name| name.to_string()),
+        reference: story.reference.map(|reference| reference.to_string()),
+        operation: story.operation,
+        principal: Some(story.principal).filter(|name| sees_names && !name.is_empty()),
+        client: sees_names.then(|| story.client.to_string()),
+        status: Some(story.status).filter(|status| *status != 0),
+        failed: story.has_failed,
+        cause: story.cause.into(),
+        summary: story.summary,
+        steps: story.steps.into_iter().map(step).collect(),
+        trace_id: story.trace_id.map(|id| format!("{id:032x}")),
+    }
+}

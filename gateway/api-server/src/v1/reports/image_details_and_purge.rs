@@ -1,0 +1,135 @@
+//! The handlers for one repository: show its tags and pulls, and delete it from the cache.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use roadstead_api::{ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageTag, PurgedImage, TeamPulls, v1};
+use roadstead_proto::cache::entry::{CachedEntry, EntryRef};
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::query::EntryQuery;
+
+use super::images::{listing, shown};
+use crate::call::ReportCall;
+use crate::error::ApiError;
+use crate::image_listing::ImagePulls;
+use crate::reply::Reply;
+use crate::router::Route;
+use crate::services::newest_available;
+use crate::v1::listed_group;
+
+/// The maximum number of pages that are read when the cache entries of a repository are listed. Each page costs a scan
+/// of all entries of the repository.
+const PAGES_MAX: u64 = 10;
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![Route::with(v1::SHOW_IMAGE, show), Route::with(v1::PURGE_IMAGE, purge)]
+}
+
+async fn show(call: ReportCall, ImageDetailsQuery { image }: ImageDetailsQuery) -> Result<Reply, ApiError> {
+    let repository: RepositoryName = image.parse().map_err(|_| ApiError::invalid("image"))?;
+    let configuration = call.configuration().await?;
+    let registry = call.registry(&configuration, call.id())?;
+    let group = listed_group(&call, &configuration, None)?;
+    let listing = listing(&call, &configuration, group).await?;
+    let mut details = ImageDetails { is_complete: true, ..ImageDetails::default() };
+    let mut teams = BTreeMap::<&str, u64>::new();
+    for link in configuration.links_of(registry.id) {
+        let key = (repository.clone(), link.upstream);
+        let pulls = listing.pulls.get(&key);
+        for (team, count) in pulls.into_iter().flat_map(|pulls| &pulls.teams) {
+            let sum = teams.entry(team).or_default();
+            *sum = sum.saturating_add(*count);
+        }
+        let upstream = configuration.upstream(link.upstream);
+        // Upstreams of other groups are skipped, because their cache entries would reveal which images those groups
+        // use.
+        if upstream.is_none_or(|upstream| group.is_some_and(|group| upstream.group != group)) {
+            continue;
+        }
+        let listed = listing.images.get(&key);
+        details.stored.extend(listed.map(|listed| shown(&call, &configuration, &listing, &key, listed)));
+        let (mut manifests, is_complete) = entries(&call, link.upstream, &repository, EntryKind::Manifests).await?;
+        manifests.retain(|cached| cached.content.is_some());
+        details.is_complete &= is_complete;
+        details.newest_digest = details.newest_digest.or(manifests.first().map(|cached| cached.digest.to_string()));
+        details.tags.extend(manifests.iter().filter_map(|cached| tag(&call, cached, pulls)));
+    }
+    details.tags.sort_by_key(|tag| Reverse(tag.pulls));
+    details.teams = teams.into_iter().map(|(team, pulls)| TeamPulls { team: team.to_owned(), pulls }).collect();
+    details.teams.sort_by_key(|team| Reverse(team.pulls));
+    Reply::json(&details)
+}
+
+/// The API form of a cached tag. `None` if the cache entry is for a digest, or if its upstream is unknown.
+fn tag(call: &ReportCall, cached: &CachedEntry, pulls: Option<&ImagePulls>) -> Option<ImageTag> {
+    let tag = cached.entry.reference.tag()?;
+    let view = call.common.snapshots.current().upstream(cached.entry.upstream)?;
+    let validity = call.services.client.validity(&view, tag, cached.checked_at, call.common.clock.now());
+    Some(ImageTag {
+        tag: tag.to_string(),
+        upstream_id: cached.entry.upstream.0,
+        digest: cached.digest.to_string(),
+        fresh_until: (!validity.is_zero()).then(|| cached.checked_at.after(validity).into()),
+        pulls: pulls.and_then(|pulls| pulls.tags.get(tag)).copied().unwrap_or_default(),
+        counterpart: pulls.and_then(|pulls| pulls.counterparts.get(tag.as_str())).cloned(),
+    })
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum EntryKind {
+    Manifests,
+    Blobs,
+    /// The tags that were cached before the upstream's cache was purged. Only their names are still recorded.
+    ReservedTags,
+}
+
+/// The cache entries of a repository, newest first, and whether the list is complete.
+async fn entries(
+    call: &ReportCall,
+    upstream: UpstreamId,
+    repository: &RepositoryName,
+    kind: EntryKind,
+) -> Result<(Vec<CachedEntry>, bool), ApiError> {
+    let folder = if kind == EntryKind::Blobs { "blobs" } else { "manifests" };
+    let mut query = EntryQuery {
+        upstream,
+        repository: Some(repository.clone()),
+        search: Some(format!("/{repository}/{folder}/")),
+        reserved: kind == EntryKind::ReservedTags,
+        page: 1,
+        per_page: limits::PER_PAGE_MAX,
+    };
+    let mut entries = Vec::new();
+    loop {
+        let page = newest_available(|read| call.common.meta.entries(&query, read)).await?;
+        entries.extend(page.entries);
+        if !page.has_next || query.page == PAGES_MAX {
+            return Ok((entries, !page.has_next && !page.is_cut));
+        }
+        query.page += 1;
+    }
+}
+
+async fn purge(call: ReportCall, ImagePurgeFields { image, reference }: ImagePurgeFields) -> Result<Reply, ApiError> {
+    let repository: RepositoryName = image.parse().map_err(|_| ApiError::invalid("image"))?;
+    let reference = reference.map(|text| text.parse()).transpose().map_err(|_| ApiError::invalid("reference"))?;
+    let upstream = call.upstream_in_path().await?.id;
+    if let Some(reference) = reference {
+        let entries = u64::from(call.purge_entry(EntryRef { upstream, repository, reference }).await?);
+        return Reply::json(&PurgedImage { entries, is_complete: true });
+    }
+    let mut purged = PurgedImage { entries: 0, is_complete: true };
+    for kind in [EntryKind::Manifests, EntryKind::Blobs, EntryKind::ReservedTags] {
+        let (mut entries, is_complete) = entries(&call, upstream, &repository, kind).await?;
+        // Tags are deleted first. That also deletes their manifests and layers, and the audit log then shows tag names
+        // instead of digests.
+        entries.sort_by_key(|cached| cached.entry.reference.tag().is_none());
+        purged.is_complete &= is_complete;
+        for cached in entries {
+            purged.entries += u64::from(call.purge_entry(cached.entry).await?);
+        }
+    }
+    Reply::json(&purged)
+}

@@ -1,0 +1,397 @@
+//! The gateway's session: its registration with the cluster's metadata store, which keep-alives renew. A lease is the
+//! exclusive right to download one blob or manifest for the cluster, and ends with the session that acquired it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use roadstead_proto::cache::entry::EntryRef;
+use roadstead_proto::cache::lease::{
+    AcquireRequest, Acquired, Completion, GatewayId, Holder, KEEP_ALIVE_EVERY, LeaseKey, SESSION_TTL, SessionId,
+};
+use roadstead_proto::configuration::registry::RegionId;
+use roadstead_proto::epoch::{Epoch, FencingToken};
+use roadstead_proto::metadata::fleet::{Fleet, FleetMember, Registration};
+use roadstead_proto::metadata::outcome::CompletionResult;
+use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::metadata::{Leases, MetaError};
+use tokio::sync::{Mutex, Notify, watch};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+use crate::cluster::keep_alive_reports::FleetReporter;
+
+/// This gateway's registration with the cluster's metadata store. It is opened on first use, renewed by keep-alives,
+/// and opened again if it expires. The gateway's download leases end with it.
+pub struct Session {
+    leases: Arc<dyn Leases>,
+    registration: Registration,
+    /// The gateways of the cluster and their reports, as of the last keep-alive.
+    fleet: ArcSwap<Fleet>,
+    /// Set while the metadata store is unavailable. Only the first pull of an outage then waits for its request for a
+    /// download lease to fail, and later pulls skip that request.
+    is_unavailable: AtomicBool,
+    /// Generates the random part of the key for an object that is stored while no download lease can be acquired.
+    random: fn() -> u64,
+    /// Notified when the metadata becomes available again.
+    recovered: Notify,
+    /// The ID of this gateway's most recent cluster session that has ended. Download leases from that session or an
+    /// earlier one may belong to other gateways by now.
+    ended: watch::Sender<SessionId>,
+    /// The ID of this gateway's open cluster session, if any. The mutex is async because it is held while a session is
+    /// opened, so that concurrent callers get the same session.
+    current: Mutex<Option<SessionId>>,
+}
+
+/// A lease that this gateway holds: the exclusive right to download one blob or manifest for the cluster. Dropping it
+/// without [`HeldLease::complete`] releases it in the background.
+pub struct HeldLease {
+    session: Arc<Session>,
+    /// The gateway's cluster session in which the lease was acquired. The lease ends if that session expires.
+    id: SessionId,
+    key: Option<LeaseKey>,
+    pub token: FencingToken,
+}
+
+/// The result of an attempt to acquire a lease.
+pub enum LeaseResponse {
+    Held(HeldLease),
+    /// Another gateway holds the lease.
+    HeldElsewhere(Holder),
+    /// No download is needed, because the content is already in the object store.
+    Stored(Box<(roadstead_proto::cache::entry::BlobLocation, roadstead_proto::cache::entry::ContentAccess)>),
+}
+
+impl Session {
+    pub fn new(leases: Arc<dyn Leases>, registration: Registration, random: fn() -> u64) -> Self {
+        let fleet = ArcSwap::default();
+        let is_unavailable = AtomicBool::new(false);
+        let recovered = Notify::new();
+        let ended = watch::Sender::new(SessionId(0));
+        Self { leases, registration, fleet, is_unavailable, random, recovered, ended, current: Mutex::new(None) }
+    }
+
+    pub fn gateway(&self) -> &GatewayId {
+        &self.registration.gateway
+    }
+
+    pub fn region(&self) -> &RegionId {
+        &self.registration.region
+    }
+
+    /// Returns the ID of this gateway's session with the metadata store, and opens one if needed. Opening fails at once
+    /// while the store is known to be unavailable, so that callers that queued for the lock do not each wait for a
+    /// timeout.
+    async fn current(&self) -> Result<SessionId, MetaError> {
+        let mut current = self.current.lock().await;
+        if let Some(session) = *current {
+            return Ok(session);
+        }
+        if self.is_unavailable() {
+            return Err(MetaError::Unavailable("the last keep-alive failed".to_owned()));
+        }
+        self.open(&mut current).await
+    }
+
+    async fn open(&self, current: &mut Option<SessionId>) -> Result<SessionId, MetaError> {
+        let session = self.leases.open_session(&self.registration).await?;
+        debug!(session = session.0, "session opened");
+        *current = Some(session);
+        Ok(session)
+    }
+
+    async fn lost(&self, session: SessionId) {
+        self.ended.send_modify(|ended| *ended = session.max(*ended));
+        let mut current = self.current.lock().await;
+        if *current == Some(session) {
+            *current = None;
+        }
+    }
+
+    /// Sends one keep-alive with this gateway's report, and processes the response.
+    async fn exchange(&self, reporter: &FleetReporter) -> Result<(), MetaError> {
+        let session = {
+            let mut current = self.current.lock().await;
+            match *current {
+                Some(session) => session,
+                None => self.open(&mut current).await?,
+            }
+        };
+        let (report, at) = reporter.report();
+        match self.leases.keep_alive(session, &report).await {
+            Ok(fleet) => {
+                self.record_answer(Ok(&fleet));
+                reporter.apply_response(&fleet, at);
+            }
+            // The metadata store no longer knows this gateway's session. The next keep-alive opens a new one.
+            Err(MetaError::Refused(Refusal::NoSession)) => {
+                warn!(
+                    session = session.0, gateway = %self.registration.gateway.0,
+                    "the session was lost: this gateway did not reach the metadata for too long, or another process uses the same gateway id"
+                );
+                self.lost(session).await;
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Tries to acquire the lease (the exclusive right to download) for `key`. The download's result will be recorded
+    /// as `entry`. A caller that then checks whether an earlier holder has stored the content must use a linearizable
+    /// read. A local read could miss that result and cause a second download.
+    pub async fn acquire(
+        self: &Arc<Self>,
+        key: LeaseKey,
+        entry: EntryRef,
+        upstream_epoch: Epoch,
+        unreadable: Option<FencingToken>,
+    ) -> Result<LeaseResponse, MetaError> {
+        let mut reopened = false;
+        loop {
+            let session = self.current().await.inspect_err(|error| self.record_answer(Err(error)))?;
+            let request = AcquireRequest {
+                session,
+                key: key.clone(),
+                entry: entry.clone(),
+                upstream_epoch,
+                region: self.registration.region.clone(),
+                unreadable,
+            };
+            match self.leases.acquire(request).await {
+                Ok(Acquired::Granted(token)) => {
+                    return Ok(LeaseResponse::Held(HeldLease {
+                        session: Arc::clone(self),
+                        id: session,
+                        key: Some(key),
+                        token,
+                    }));
+                }
+                Ok(Acquired::Held(holder)) => return Ok(LeaseResponse::HeldElsewhere(holder)),
+                Ok(Acquired::Stored { location, access }) => {
+                    return Ok(LeaseResponse::Stored(Box::new((location, access))));
+                }
+                Err(MetaError::Refused(Refusal::NoSession)) if !reopened => {
+                    reopened = true;
+                    self.lost(session).await;
+                }
+                Err(error) => {
+                    self.record_answer(Err(&error));
+                    return Err(error);
+                }
+            }
+        }
+    }
+
+    /// Waits at most `timeout` for the end of another gateway's lease. Returns whether it has ended.
+    pub async fn ended(&self, key: &LeaseKey, holder: &Holder, timeout: Duration) -> bool {
+        match self.leases.await_release(key, holder.token, timeout).await {
+            Ok(has_ended) => has_ended,
+            Err(_) => {
+                // The metadata store is unavailable. The error is dropped here, because the caller's next attempt to
+                // acquire the lease fails in the same way.
+                tokio::time::sleep(timeout.min(RELEASE_PAUSE)).await;
+                false
+            }
+        }
+    }
+
+    /// The gateways of the cluster and their reports, as of the last keep-alive.
+    pub fn fleet(&self) -> Arc<Fleet> {
+        self.fleet.load_full()
+    }
+
+    /// Waits for the response to the first keep-alive.
+    pub async fn until_fleet_is_known(&self) {
+        while self.fleet().gateways.is_empty() {
+            tokio::time::sleep(KEEP_ALIVE_EVERY / 10).await;
+        }
+    }
+
+    /// The gateways of this region, as of the last keep-alive.
+    pub fn region_members(&self) -> Vec<FleetMember> {
+        let fleet = self.fleet();
+        fleet.gateways.iter().filter(|member| member.registration.region == *self.region()).cloned().collect()
+    }
+
+    /// Whether this gateway has been registered with the cluster for longer than all other `members`. This elects one
+    /// gateway for background work.
+    pub fn has_oldest_session(&self, members: &[FleetMember]) -> bool {
+        let oldest = members.iter().min_by_key(|member| member.session);
+        oldest.is_some_and(|oldest| oldest.registration.gateway == *self.gateway())
+    }
+
+    /// Whether this gateway does the background work of its region.
+    pub fn is_oldest_in_region(&self) -> bool {
+        self.has_oldest_session(&self.region_members())
+    }
+
+    /// The other gateways of this region that have an address for requests from gateways.
+    pub fn neighbours<'a>(&'a self, fleet: &'a Fleet) -> impl Iterator<Item = &'a Registration> {
+        let others = fleet.gateways.iter().map(|member| &member.registration);
+        others.filter(|other| {
+            other.gateway != *self.gateway() && other.region == *self.region() && !other.address.is_empty()
+        })
+    }
+
+    /// Whether the metadata store is known to accept no writes at present. Downloads then start without asking it for a
+    /// lease.
+    pub fn is_unavailable(&self) -> bool {
+        self.is_unavailable.load(Ordering::Relaxed)
+    }
+
+    /// Generates the token for the key of an object that is stored without a download lease. The token normally comes
+    /// from the lease. A random one lets a blob be stored while the metadata store has no quorum, and be recorded
+    /// later.
+    pub fn provisional_token(&self) -> FencingToken {
+        FencingToken::provisional((self.random)())
+    }
+
+    /// Waits for the next time that the metadata becomes available again.
+    pub async fn wait_for_recovery(&self) {
+        self.recovered.notified().await;
+    }
+
+    fn record_answer(&self, answer: Result<&Fleet, &MetaError>) {
+        match answer {
+            Ok(fleet) => {
+                self.fleet.store(Arc::new(fleet.clone()));
+                if self.is_unavailable.swap(false, Ordering::Relaxed) {
+                    info!("the metadata is available again");
+                    self.recovered.notify_waiters();
+                }
+            }
+            Err(MetaError::Refused(_)) => {}
+            Err(error) => {
+                if !self.is_unavailable.swap(true, Ordering::Relaxed) {
+                    warn!(%error, "the metadata is unavailable: fetched content is recorded later");
+                }
+            }
+        }
+    }
+
+    /// Sends keep-alives to the metadata store until `stop` is cancelled, and then closes this gateway's session. Each
+    /// keep-alive also exchanges status reports with the other gateways.
+    pub async fn keep_alive(self: Arc<Self>, reporter: Arc<FleetReporter>, stop: CancellationToken) {
+        let exchanges = async {
+            loop {
+                // A keep-alive that takes longer than the session's lifetime counts as failed: the session has expired
+                // by then.
+                let answer = tokio::time::timeout(SESSION_TTL, self.exchange(&reporter)).await;
+                let answer =
+                    answer.unwrap_or_else(|_| Err(MetaError::Unavailable(format!("no answer within {SESSION_TTL:?}"))));
+                if let Err(error) = answer {
+                    debug!(%error, "the session could not be kept alive");
+                    self.record_answer(Err(&error));
+                    reporter.record_no_response();
+                }
+                // Retries sooner while the metadata is unavailable.
+                let pause = if self.is_unavailable() { KEEP_ALIVE_EVERY / 4 } else { KEEP_ALIVE_EVERY };
+                tokio::time::sleep(pause).await;
+            }
+        };
+        stop.run_until_cancelled(exchanges).await;
+        if let Some(session) = self.current.lock().await.take()
+            && let Err(error) = self.leases.close_session(session).await
+        {
+            debug!(%error, "the session could not be closed; it ends by itself");
+        }
+    }
+}
+
+/// Pause before the lease is requested again, if waiting for another gateway's lease to end has failed.
+const RELEASE_PAUSE: Duration = Duration::from_millis(200);
+/// Pause before another attempt to release a lease.
+const RELEASE_RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Most attempts to record the result of a download in the metadata.
+const COMPLETE_ATTEMPTS: u32 = 5;
+/// The first pause before recording a download's result is retried. It doubles with each attempt.
+const COMPLETE_PAUSE: Duration = Duration::from_millis(50);
+
+impl HeldLease {
+    pub fn key(&self) -> Option<&LeaseKey> {
+        self.key.as_ref()
+    }
+
+    /// Waits until this download lease is lost because the gateway's cluster session has ended. Another gateway may
+    /// hold the lease by then.
+    pub async fn lost(&self) {
+        // This cannot fail: `self.session` owns the sender.
+        drop(self.session.ended.subscribe().wait_for(|ended| *ended >= self.id).await);
+    }
+
+    /// Releases the lease in the background. The future completes when other gateways can acquire it, or after a
+    /// timeout.
+    pub fn release(self) -> impl Future<Output = ()> {
+        let leases = Arc::clone(&self.session.leases);
+        let key = self.key.clone();
+        let token = self.token;
+        drop(self);
+        async move {
+            if let Some(key) = key {
+                drop(leases.await_release(&key, token, SESSION_TTL).await);
+            }
+        }
+    }
+
+    /// Records the result of the download in the metadata store, and releases the lease. `build` creates that record
+    /// from the lease's key and token.
+    pub async fn complete(
+        mut self,
+        build: impl FnOnce(LeaseKey, FencingToken) -> Completion,
+    ) -> Result<CompletionResult, MetaError> {
+        let Some(key) = self.key.take() else { return Err(MetaError::Refused(Refusal::LeaseLost)) };
+        let completion = build(key.clone(), self.token);
+        let mut attempt = 0;
+        loop {
+            match self.session.leases.complete(completion.clone()).await {
+                // Retries temporary errors. If an earlier attempt succeeded and only its response was lost, the retry
+                // may fail with "lease lost".
+                Err(error) if attempt + 1 < COMPLETE_ATTEMPTS && error.code().is_retryable() => {
+                    tokio::time::sleep(COMPLETE_PAUSE * 2u32.pow(attempt)).await;
+                    attempt += 1;
+                }
+                Err(error) if error.code().is_retryable() => {
+                    // All attempts have failed, so this gateway may still hold the lease. Restoring the key makes
+                    // `Drop` release it.
+                    self.key = Some(key);
+                    return Err(error);
+                }
+                ended => return ended,
+            }
+        }
+    }
+}
+
+impl Drop for HeldLease {
+    fn drop(&mut self) {
+        let Some(key) = self.key.take() else { return };
+        let session = Arc::clone(&self.session);
+        let token = self.token;
+        // Without a tokio runtime the process is exiting. The lease need not be released then, because it expires when
+        // the gateway's keep-alives stop.
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            let id = self.id;
+            runtime.spawn(async move {
+                // Retries until the lease is released or this gateway's cluster session ends. The session can survive
+                // an outage of the metadata store, and an unreleased lease would keep other gateways from downloading
+                // the content.
+                while let Err(error) = session.leases.release(&key, token).await {
+                    debug!(%error, "a lease could not be released: this is tried again");
+                    let has_ended = *session.ended.borrow() >= id;
+                    if has_ended || !error.code().is_retryable() {
+                        break;
+                    }
+                    tokio::select! {
+                        () = session.wait_for_recovery() => {}
+                        () = tokio::time::sleep(RELEASE_RETRY_PAUSE) => {}
+                    }
+                }
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "session_tests.rs"]
+mod tests;

@@ -1,0 +1,202 @@
+//! Keeps the gateway's in-memory copy of the cluster configuration (the snapshot) up to date. Each change replaces the
+//! snapshot as a whole.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use roadstead_proto::clock::Clock;
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::outcome::{Changed, WatchEvent};
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::time::Monotonic;
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use super::snapshot::Snapshot;
+use roadstead_base::secrets::encryption::Keyring;
+
+/// After an API request has changed the configuration, how long its response waits for this gateway to apply the
+/// change.
+const READ_YOUR_WRITES: Duration = Duration::from_secs(5);
+
+/// Longest pause before the stream of metadata changes is reopened after a failure.
+const RETRY_MAX: Duration = Duration::from_secs(2);
+
+/// Holds the gateway's in-memory copy of the configuration, and replaces it when the metadata changes.
+pub struct Snapshots {
+    current: ArcSwap<Snapshot>,
+    keyring: Arc<Keyring>,
+    meta: Arc<dyn MetaStore>,
+    clock: Arc<dyn Clock>,
+    /// When the last event from the metadata arrived, in milliseconds.
+    last_event: AtomicU64,
+    /// The revision up to which this gateway has applied every change of the metadata.
+    reached: watch::Sender<u64>,
+    observer: Box<dyn Fn(&Snapshot) + Send + Sync>,
+}
+
+impl Snapshots {
+    /// Loads the configuration from the metadata at start-up.
+    ///
+    /// # Errors
+    /// If the metadata is unavailable: a gateway without a configuration cannot serve.
+    pub async fn load(
+        meta: Arc<dyn MetaStore>,
+        keyring: Arc<Keyring>,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Self, MetaError> {
+        let configuration = meta.configuration(Consistency::Local).await?;
+        let current = ArcSwap::from_pointee(Snapshot::build(configuration, &keyring));
+        let last_event = AtomicU64::new(clock.monotonic().0);
+        let reached = watch::Sender::new(current.load().revision.0);
+        Ok(Self { current, keyring, meta, clock, last_event, reached, observer: Box::new(|_| ()) })
+    }
+
+    /// Calls `observer` with the current configuration, and with each later version before any request uses that
+    /// version.
+    #[must_use]
+    pub fn observed_by(self, observer: impl Fn(&Snapshot) + Send + Sync + 'static) -> Self {
+        observer(&self.current());
+        Self { observer: Box::new(observer), ..self }
+    }
+
+    /// Time since this gateway last heard from the metadata. It would not know of a token that was revoked within that
+    /// time.
+    pub fn disconnected_for(&self) -> Duration {
+        self.clock.monotonic().since(Monotonic(self.last_event.load(Ordering::Relaxed)))
+    }
+
+    /// The revision up to which this gateway has applied every change of the metadata.
+    pub fn applied_revision(&self) -> Revision {
+        Revision(*self.reached.borrow())
+    }
+
+    /// Waits until this gateway has applied every metadata change up to `revision`, at most for [`READ_YOUR_WRITES`]. A
+    /// client that changed something through this gateway then sees the change in its next request.
+    pub async fn wait_for(&self, revision: Revision) {
+        let mut reached = self.reached.subscribe();
+        let applied = reached.wait_for(|reached| *reached >= revision.0);
+        if tokio::time::timeout(READ_YOUR_WRITES, applied).await.is_err() {
+            tracing::warn!(
+                revision = revision.0,
+                "this gateway has not received a change of the configuration in time: it still uses the previous one"
+            );
+        }
+    }
+
+    /// Waits for a key that signs tokens. On the first start of a cluster, clients may arrive before the key exists.
+    pub async fn wait_for_signing_key(&self) {
+        let mut reached = self.reached.subscribe();
+        let created = reached.wait_for(|_| self.current().signing.current().is_some());
+        let _ = tokio::time::timeout(READ_YOUR_WRITES, created).await;
+    }
+
+    /// Waits until `holds` returns true for the current configuration.
+    pub async fn wait_until(&self, holds: impl Fn(&Snapshot) -> bool) {
+        let mut reached = self.reached.subscribe();
+        // `wait_for` fails only if the channel's sender is dropped, and `self` owns the sender.
+        let _ = reached.wait_for(|_| holds(&self.current())).await;
+    }
+
+    fn record_event(&self) {
+        self.last_event.store(self.clock.monotonic().0, Ordering::Relaxed);
+    }
+
+    /// The current version of the configuration. Each request uses one version for all of its decisions.
+    pub fn current(&self) -> Arc<Snapshot> {
+        self.current.load_full()
+    }
+
+    /// Loads the configuration again. Fails if the result is older than `at_least` or than the current configuration.
+    /// That can happen because the metadata node that answers may lag behind the node that reported the change.
+    async fn reload(&self, at_least: Revision) -> Result<Revision, MetaError> {
+        let configuration = self.meta.configuration(Consistency::Local).await?;
+        let revision = configuration.revision;
+        if revision < at_least.max(self.current().revision) {
+            return Err(MetaError::Unavailable(format!("the node that answered is only at revision {}", revision.0)));
+        }
+        let snapshot = Snapshot::build(configuration, &self.keyring);
+        (self.observer)(&snapshot);
+        self.current.store(Arc::new(snapshot));
+        info!(revision = revision.0, "configuration loaded");
+        Ok(revision)
+    }
+
+    /// Watches the metadata for ever, and keeps the last snapshot while the metadata is unavailable. Calls `notify`
+    /// with each change of a cache entry, and with `None` when changes were missed.
+    pub async fn watch(self: Arc<Self>, notify: impl Fn(Option<Changed>) + Send + Sync) {
+        let mut revision = self.current().revision;
+        let mut pause = limits::META_RETRY_PAUSE;
+        loop {
+            let mut has_received = false;
+            let ended = self.watch_once(&mut revision, &mut has_received, &notify).await;
+            // Reset the backoff if the connection worked for a while. A long pause left over from an earlier outage
+            // would delay changes such as the revocation of a token.
+            if has_received {
+                pause = limits::META_RETRY_PAUSE;
+            }
+            match ended {
+                MetaError::Compacted => {
+                    // Changes were missed, so the cached rows must be dropped. That happens only after a successful
+                    // reload, because the gateway has nothing else to serve from while the metadata is unavailable.
+                    if let Ok(loaded) = self.reload(Revision(0)).await {
+                        notify(None);
+                        revision = loaded;
+                        self.reached.send_replace(revision.0);
+                        pause = limits::META_RETRY_PAUSE;
+                    }
+                }
+                error => warn!(%error, "the watch of the metadata failed: it is opened again"),
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(RETRY_MAX);
+        }
+    }
+
+    async fn watch_once(
+        &self,
+        revision: &mut Revision,
+        has_received: &mut bool,
+        notify: &(impl Fn(Option<Changed>) + Send + Sync),
+    ) -> MetaError {
+        let mut watch = match self.meta.watch(*revision).await {
+            Ok(watch) => watch,
+            Err(error) => return error,
+        };
+        loop {
+            let event = watch.next().await;
+            let change = match event {
+                Ok(WatchEvent::Changed(change)) => change,
+                Ok(WatchEvent::Progress(reached)) => {
+                    *revision = reached.max(*revision);
+                    self.reached.send_replace(revision.0);
+                    self.record_event();
+                    *has_received = true;
+                    continue;
+                }
+                Err(error) => return error,
+            };
+            match change.kind {
+                Changed::Configuration if self.current().revision < change.revision => {
+                    if let Err(error) = self.reload(change.revision).await {
+                        return error;
+                    }
+                }
+                Changed::Configuration => {}
+                changed => notify(Some(changed)),
+            }
+            *revision = change.revision;
+            // The time of last contact is updated only after the change is applied. A gateway that cannot load a
+            // change, such as a revoked token, must count as disconnected.
+            self.record_event();
+            *has_received = true;
+            // The revision is published only after the change is applied, so that a caller of `wait_for` no longer
+            // finds deleted entries in the cache.
+            self.reached.send_replace(revision.0);
+        }
+    }
+}

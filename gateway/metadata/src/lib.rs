@@ -1,0 +1,10 @@
+//! The gateway's access to the cluster's metadata: a gRPC client for the raft nodes that hold it, and an in-memory copy
+//! of the configuration that is kept up to date.
+
+pub mod configuration_watch;
+mod node_client;
+pub mod signing_keys;
+pub mod snapshot;
+
+pub use node_client::GrpcMeta;
+pub use node_client::{NodeProbe, NodeProbes};

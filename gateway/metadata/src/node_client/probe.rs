@@ -1,0 +1,103 @@
+//! Calls every node, to show its state to an admin. The results do not change which node other calls use.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::metadata::MetaError;
+use roadstead_proto::metadata::query::{Consistency, Query};
+use roadstead_proto::wire::{ReadRequest, Record as _};
+use roadstead_rpc::pb::admin::v1::admin_client::AdminClient;
+use roadstead_rpc::pb::admin::v1::{NodeStatus, StatusRequest};
+use roadstead_rpc::revision::revision_of;
+use roadstead_rpc::status::from_status;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::members::Members;
+use super::{bounded, meta_client};
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time limit for probing the nodes and then asking one for the status of the group. A node reports that status late if
+/// another node does not answer.
+const TOTAL_TIMEOUT: Duration = Duration::from_millis(1200);
+
+/// The state of a node that has answered.
+#[derive(Debug, Clone, Copy)]
+pub struct NodeProbe {
+    /// The revision of the last metadata change that the node has applied.
+    pub revision: Revision,
+    pub is_leader: bool,
+    pub response_time: Duration,
+}
+
+/// What the calls to the nodes have found.
+#[derive(Debug, Default)]
+pub struct NodeProbes {
+    /// The state of each configured node, or why it did not answer. The key is the configured name, or the address if
+    /// the name resolves to several addresses.
+    pub configured: BTreeMap<String, Result<NodeProbe, String>>,
+    /// All members of the raft group, as one node reports them. Empty if that report does not arrive in time.
+    pub group: Vec<NodeStatus>,
+}
+
+pub(super) async fn all(members: &Members, query: &Query) -> NodeProbes {
+    let deadline = Instant::now() + TOTAL_TIMEOUT;
+    let mut names = BTreeMap::new();
+    let mut probes = BTreeMap::new();
+    let resolved = join_all(members.names().iter().map(|name| members.resolve(name))).await;
+    for (name, addresses) in members.names().iter().zip(resolved) {
+        match addresses {
+            Ok(addresses) if addresses.len() == 1 => names.extend(addresses.into_iter().zip([name.clone()])),
+            Ok(addresses) => names.extend(addresses.into_iter().map(|address| (address.clone(), address))),
+            Err(error) => {
+                probes.insert(name.clone(), Err(error));
+            }
+        }
+    }
+    let answers = join_all(names.keys().map(|address| probe(members, address, query))).await;
+    let answering = names.keys().zip(&answers).filter_map(|(address, answer)| Some((address, *answer.as_ref().ok()?)));
+    let best_informed = answering.max_by_key(|(_, probe)| (probe.is_leader, probe.revision.0));
+    let group = match best_informed {
+        Some((address, _)) => group_status(members, address, deadline).await.unwrap_or_default(),
+        None => Vec::new(),
+    };
+    probes.extend(names.into_values().zip(answers));
+    NodeProbes { configured: probes, group }
+}
+
+async fn group_status(members: &Members, address: &str, deadline: Instant) -> Option<Vec<NodeStatus>> {
+    let mut client = AdminClient::new(members.channel(address).ok()?);
+    let answer = timeout_at(deadline, client.status(StatusRequest { local: false })).await.ok()?.ok()?;
+    // A list without voters is discarded. It comes from a node that has not joined a raft group and lists only itself.
+    Some(answer.into_inner().nodes).filter(|nodes| nodes.iter().any(|node| node.voter))
+}
+
+async fn probe(members: &Members, address: &str, query: &Query) -> Result<NodeProbe, String> {
+    // The linearizable read shows whether the node is the raft leader, because only the leader serves such reads.
+    let (local, linearizable) = tokio::join!(
+        read(members, address, query, Consistency::Local),
+        read(members, address, query, Consistency::Linearizable)
+    );
+    let (revision, response_time) = local?;
+    Ok(NodeProbe { revision, is_leader: linearizable.is_ok(), response_time })
+}
+
+async fn read(
+    members: &Members,
+    address: &str,
+    query: &Query,
+    consistency: Consistency,
+) -> Result<(Revision, Duration), String> {
+    let began = Instant::now();
+    let mut client = meta_client(members.channel(address).map_err(|error| error.to_string())?);
+    let request = bounded(ReadRequest { query: query.clone(), consistency }.to_message(), PROBE_TIMEOUT, None);
+    match timeout(PROBE_TIMEOUT, client.read(request)).await {
+        Ok(Ok(answer)) => Ok((revision_of(answer.metadata()), began.elapsed())),
+        Ok(Err(status)) => match from_status(&status) {
+            MetaError::Unavailable(cause) => Err(cause),
+            error => Err(error.to_string()),
+        },
+        Err(_) => Err(format!("no answer within {PROBE_TIMEOUT:?}")),
+    }
+}

@@ -1,0 +1,233 @@
+//! Lists and reads the files of the audit log, on the local disk and in the object store. Caches the last lines of each
+//! file, so that a query for the newest records does not decompress and parse whole files again.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_base::memory::bounded_cache::Cache;
+use roadstead_base::telemetry::log_limit::LogLimit;
+use roadstead_proto::day::Day;
+use roadstead_proto::limits;
+use roadstead_proto::offload::offload;
+use roadstead_proto::time::Timestamp;
+use roadstead_storage::error::StorageError;
+use roadstead_storage::object::{SegmentError, SegmentName, Segments};
+use tracing::{debug, warn};
+
+use super::repeated_events::MERGE_FOR;
+use super::segment::{SEGMENT_READ_MAX, SegmentFormat};
+use super::spool;
+use super::tail::SegmentTail;
+use crate::metrics::RecordMetrics;
+
+/// Memory budget, in bytes, for caching the last lines of audit log files.
+const TAILS_MEMORY: u64 = 8 * 1024 * 1024;
+/// Bytes of memory that the cached end of a file takes besides its lines.
+const TAIL_OVERHEAD: usize = 300;
+
+/// The cache key of an audit log file: its name, and its size if it is in the object store. The size is included so
+/// that a file that was replaced in the bucket is read and verified again.
+type TailKey = (SegmentName, Option<u64>);
+
+/// Why the audit log could not be read or uploaded.
+#[derive(Debug, thiserror::Error)]
+pub enum AuditError {
+    #[error("the spool of the audit log cannot be read")]
+    Spool(#[from] io::Error),
+    #[error("the object store of the audit log is unavailable")]
+    Store(#[from] StorageError),
+    /// Too many other queries are running.
+    #[error("too many queries of the audit log are running: try again later")]
+    Busy,
+    /// The runtime is shutting down.
+    #[error("the process is shutting down")]
+    ShuttingDown(#[from] tokio::task::JoinError),
+}
+
+/// One file of the audit log, on the local disk or in the object store.
+#[derive(Debug, Clone)]
+pub(super) struct SegmentSource {
+    name: SegmentName,
+    first: Timestamp,
+    /// Set if the file is still on the local disk. It may be uploaded and removed before it is read.
+    path: Option<PathBuf>,
+    /// The size of the file in bytes, when it was listed.
+    size: u64,
+}
+
+impl SegmentSource {
+    fn key(&self) -> TailKey {
+        (self.name.clone(), self.path.is_none().then_some(self.size))
+    }
+
+    /// All records in this file are older than the returned time.
+    pub(super) fn end(&self) -> Timestamp {
+        self.first.after(limits::AUDIT_SEGMENT_AGE + Duration::from_millis(1))
+    }
+
+    /// All records in this file are newer than the returned time. The margin covers records that sum up repeated
+    /// events, which are written up to a minute after the time that they carry.
+    fn start(&self) -> Timestamp {
+        self.first.before(2 * MERGE_FOR)
+    }
+}
+
+pub(super) struct AuditFiles {
+    dir: PathBuf,
+    segments: Segments,
+    format: SegmentFormat,
+    metrics: RecordMetrics,
+    tails: Cache<TailKey, Arc<SegmentTail>>,
+}
+
+impl AuditFiles {
+    pub(super) fn new(dir: PathBuf, segments: Segments, format: SegmentFormat, metrics: RecordMetrics) -> Self {
+        let weigh =
+            |_: &TailKey, tail: &Arc<SegmentTail>| u32::try_from(TAIL_OVERHEAD + tail.lines.len()).unwrap_or(u32::MAX);
+        Self { dir, segments, format, metrics, tails: Cache::weighed(TAILS_MEMORY, weigh) }
+    }
+
+    /// The days within a time range that have records, newest first.
+    pub(super) async fn days(&self, from: Timestamp, to: Timestamp) -> Result<Vec<Day>, AuditError> {
+        if to <= from {
+            return Ok(Vec::new());
+        }
+        let mut days = self.segments.days().await?;
+        days.extend(self.spooled().await?.iter().map(|file| file.name.day()));
+        let first = Day::of(from);
+        let last = Day::of(Timestamp(to.0 - 1));
+        days.retain(|day| (first..=last).contains(day));
+        days.sort_unstable_by(|one, other| other.cmp(one));
+        days.dedup();
+        Ok(days)
+    }
+
+    async fn spooled(&self) -> Result<Vec<spool::SpoolFile>, AuditError> {
+        let dir = self.dir.clone();
+        Ok(offload(move || spool::files(&dir)).await??)
+    }
+
+    /// The audit log files of a day that may contain records between `from` and `to`, newest first.
+    pub(super) async fn of_day(
+        &self,
+        day: Day,
+        from: Timestamp,
+        to: Timestamp,
+    ) -> Result<Vec<SegmentSource>, AuditError> {
+        // Local files are listed before the object store. A file that is uploaded in between then appears in both
+        // lists, and is never missed.
+        let mut sources: BTreeMap<SegmentName, SegmentSource> = BTreeMap::new();
+        for file in self.spooled().await? {
+            if let Some(first) = spool::first_record_at(&file.name).filter(|_| file.name.day() == day) {
+                let source = SegmentSource { first, path: Some(file.path), name: file.name.clone(), size: file.size };
+                sources.insert(file.name, source);
+            }
+        }
+        for segment in self.segments.of_day(day).await? {
+            let Some(first) = spool::first_record_at(&segment.name) else { continue };
+            let source = SegmentSource { first, path: None, name: segment.name.clone(), size: segment.size };
+            sources.entry(segment.name).or_insert(source);
+        }
+        let mut sources: Vec<SegmentSource> = sources.into_values().collect();
+        sources.retain(|source| source.start() < to && source.end() > from);
+        sources.sort_unstable_by(|one, other| (other.first, &other.name).cmp(&(one.first, &one.name)));
+        Ok(sources)
+    }
+
+    /// The cached last lines of an audit log file, or the whole file if none are cached. If a local file has grown,
+    /// only its new lines are read.
+    pub(super) async fn read_tail(
+        &self,
+        source: &SegmentSource,
+        kept_bytes: usize,
+    ) -> Result<Option<Arc<SegmentTail>>, AuditError> {
+        match self.tails.get(&source.key()) {
+            Some(tail) if source.path.is_none() || tail.end() == source.size => Ok(Some(tail)),
+            Some(tail) if tail.end() < source.size => self.read(source, SegmentTail::clone(&tail), kept_bytes).await,
+            _ => self.read_whole(source, kept_bytes).await,
+        }
+    }
+
+    /// Reads a whole audit log file, and caches its last `kept_bytes`. `None` if the file was removed or is too large
+    /// to read.
+    pub(super) async fn read_whole(
+        &self,
+        source: &SegmentSource,
+        kept_bytes: usize,
+    ) -> Result<Option<Arc<SegmentTail>>, AuditError> {
+        // Local files count as verified without an HMAC. An attacker who can write to the data directory could also
+        // read the HMAC key.
+        self.read(source, SegmentTail { is_verified: true, ..SegmentTail::default() }, kept_bytes).await
+    }
+
+    /// Reads an audit log file. Of a local file, only the bytes after the cached part `known` are read. A file in the
+    /// object store is read as a whole.
+    async fn read(
+        &self,
+        source: &SegmentSource,
+        known: SegmentTail,
+        kept_bytes: usize,
+    ) -> Result<Option<Arc<SegmentTail>>, AuditError> {
+        let tails = self.tails.clone();
+        let key = source.key();
+        // This closure runs in the blocking task, so that the result is cached even if the query is cancelled.
+        let keep = move |read: SegmentTail| {
+            tails.insert(key, Arc::new(read.shortened(kept_bytes)));
+            Arc::new(read)
+        };
+        if let Some(path) = source.path.clone() {
+            let keep = keep.clone();
+            match offload(move || read_on(&path, known).map(keep)).await? {
+                Ok(read) => return Ok(Some(read)),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(AuditError::Spool(error)),
+            }
+        }
+        let file = match self.segments.get(&source.name, SEGMENT_READ_MAX).await {
+            Ok(file) => file,
+            Err(SegmentError::Missing(name)) => {
+                debug!(%name, "a segment of the audit log was deleted before it was read");
+                return Ok(None);
+            }
+            Err(error @ SegmentError::Large { .. }) => {
+                warn!(%error, "a segment of the audit log is skipped");
+                return Ok(None);
+            }
+            Err(SegmentError::Store(error)) => return Err(error.into()),
+        };
+        let format = self.format.clone();
+        let metrics = self.metrics.clone();
+        let name = source.name.clone();
+        let decoding = offload(move || {
+            let decoded = format.decode(&name, &file);
+            if !decoded.is_verified {
+                report_unverified(&metrics, &name);
+            }
+            keep(decoded.into())
+        });
+        Ok(Some(decoding.await?))
+    }
+}
+
+/// Appends the rest of the file to `known`. Blocks.
+fn read_on(path: &Path, mut known: SegmentTail) -> io::Result<SegmentTail> {
+    let mut file = File::open(path)?;
+    file.seek(SeekFrom::Start(known.end()))?;
+    file.read_to_end(&mut known.lines)?;
+    Ok(known)
+}
+
+fn report_unverified(metrics: &RecordMetrics, name: &SegmentName) {
+    static UNVERIFIED: LogLimit = LogLimit::new();
+    metrics.audit_unverified.add(1);
+    if UNVERIFIED.allows() {
+        warn!(
+            %name,
+            "a file of the audit log was changed or forged: its records are marked `is_unverified`"
+        );
+    }
+}

@@ -1,0 +1,130 @@
+//! Accepts audit records. A pull never waits here: if the queue is full, its record is dropped and counted.
+
+use std::sync::Arc;
+
+use roadstead_access::authentication::Principal;
+use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::day::Day;
+use roadstead_proto::time::{Monotonic, Timestamp};
+use tokio::sync::mpsc;
+
+use super::record::{AuditedPull, ChangeRecord, PullOutcome, PullRecord, UNKNOWN};
+use super::space_limit::AuditSpace;
+use crate::metrics::RecordMetrics;
+
+/// Most audit records that wait to be written, some 500 bytes each. Further ones are dropped: a pull never waits for
+/// its record.
+pub(super) const AUDIT_QUEUE: usize = 16_384;
+
+#[derive(Debug, Clone)]
+pub(super) enum AuditEvent {
+    Pull(Box<PullRecord>),
+    Change(Box<ChangeRecord>),
+    /// A change that affects access. It always gets its own record, and is never merged with others.
+    AccessChange(Box<ChangeRecord>),
+}
+
+impl AuditEvent {
+    pub(super) fn at(&self) -> Timestamp {
+        match self {
+            Self::Pull(record) => record.at,
+            Self::Change(record) | Self::AccessChange(record) => record.at,
+        }
+    }
+
+    pub(super) fn is_signed_in(&self) -> bool {
+        match self {
+            Self::Pull(record) => matches!(record.pull.principal, Principal::Authenticated(_)),
+            Self::Change(record) | Self::AccessChange(record) => record.principal.kind != UNKNOWN,
+        }
+    }
+
+    /// The bytes that were sent for a pull.
+    pub(super) fn bytes(&self) -> u64 {
+        match self {
+            Self::Pull(record) => record.bytes,
+            Self::Change(_) | Self::AccessChange(_) => 0,
+        }
+    }
+}
+
+/// Sends records to the writer task.
+pub struct AuditLog {
+    events: mpsc::Sender<AuditEvent>,
+    space: Arc<AuditSpace>,
+    clock: Arc<dyn Clock>,
+    metrics: RecordMetrics,
+}
+
+impl AuditLog {
+    /// Returns the log and the receiver for its writer.
+    pub(super) fn new(
+        space: Arc<AuditSpace>,
+        clock: Arc<dyn Clock>,
+        metrics: RecordMetrics,
+    ) -> (Self, mpsc::Receiver<AuditEvent>) {
+        let (events, records) = mpsc::channel(AUDIT_QUEUE);
+        (Self { events, space, clock, metrics }, records)
+    }
+
+    /// Records the end of a pull. `bytes` were sent since its previous record.
+    pub fn pull(&self, pull: AuditedPull, outcome: PullOutcome, bytes: u64) {
+        self.record(pull, outcome, bytes, false);
+    }
+
+    /// Writes an interim record for a download that is still running. `bytes` were sent since its previous record.
+    pub(super) fn progress(&self, pull: &AuditedPull, outcome: &PullOutcome, bytes: u64) {
+        self.record(pull.clone(), outcome.clone(), bytes, true);
+    }
+
+    fn record(&self, pull: AuditedPull, outcome: PullOutcome, bytes: u64, is_partial: bool) {
+        let at = self.clock.now();
+        let duration = pull.began.elapsed();
+        self.send(AuditEvent::Pull(Box::new(PullRecord { pull, outcome, at, bytes, duration, is_partial })));
+    }
+
+    /// The monotonic time of the clock that the audit log uses.
+    pub(super) fn monotonic(&self) -> Monotonic {
+        self.clock.monotonic()
+    }
+
+    /// Records a change of the configuration. Such records are rare and must not be dropped, so this waits while the
+    /// queue is full.
+    pub async fn change(&self, record: ChangeRecord) {
+        self.send_change(AuditEvent::Change(Box::new(record))).await;
+    }
+
+    /// Records a configuration change that affects access. It is never merged with other records. Its size counts
+    /// towards the daily audit quota of the group (tenant) `by`.
+    pub async fn access_change(&self, record: ChangeRecord, by: Option<GroupId>) {
+        if let Some(group) = by {
+            let bytes = record.clone().line("").encode().len();
+            self.space.add_access_change(Day::of(self.clock.now()), group, bytes as u64);
+        }
+        self.send_change(AuditEvent::AccessChange(Box::new(record))).await;
+    }
+
+    /// Whether a group (tenant) has enough of its daily audit quota left to record another change that affects access.
+    /// Changes of rules have the largest records, so they may use only half of the quota. The rest stays available for
+    /// urgent changes, such as replacing a password.
+    pub fn has_room_for_change(&self, group: GroupId, has_rules: bool) -> bool {
+        let (used, allowed) = self.space.add_access_change(Day::of(self.clock.now()), group, 0);
+        used < if has_rules { allowed / 2 } else { allowed }
+    }
+
+    async fn send_change(&self, event: AuditEvent) {
+        if self.events.send(event).await.is_err() {
+            self.metrics.audit_dropped.add("queue", 1);
+        }
+    }
+
+    fn send(&self, event: AuditEvent) {
+        // Anonymous pulls may fill only three quarters of the queue, so that they cannot crowd out the records of
+        // signed-in clients.
+        let has_room = event.is_signed_in() || self.events.capacity() > AUDIT_QUEUE / 4;
+        if !has_room || self.events.try_send(event).is_err() {
+            self.metrics.audit_dropped.add("queue", 1);
+        }
+    }
+}

@@ -1,0 +1,380 @@
+//! Writes backups of the metadata to the object store of this region, and reads one for a restore.
+//!
+//! In each region, the gateway that has been in the cluster longest writes them. All gateways list them, so the store
+//! is the only record of which backups exist. A backup is a raft snapshot of the metadata, split into parts. Each part
+//! is compressed, and encrypted under its own name.
+//!
+//! A backup counts only if the secret key decrypts it, because anyone with write access to the store can create objects
+//! with such names.
+
+use std::collections::BTreeSet;
+use std::io::{self, Read as _, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use flate2::Compression;
+use flate2::read::{GzDecoder, GzEncoder};
+use futures::TryStreamExt as _;
+use parking_lot::Mutex;
+use roadstead_base::secrets::encryption::{Keyring, SealError};
+use roadstead_proto::clock::Clock;
+use roadstead_proto::day::Day;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::{MetaError, SnapshotPieces};
+use roadstead_proto::offload::offload;
+use roadstead_proto::time::Timestamp;
+use roadstead_storage::error::StorageError;
+use roadstead_storage::object::{Backup, BackupName, BackupPart, ClusterObjects};
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use super::store_space::{BucketOwner, OwnerError};
+use crate::metrics::UpkeepMetrics;
+use roadstead_cache::cluster::session::Session;
+
+/// A backup is stored in parts of about this many bytes of metadata each, measured before compression.
+const PART_BYTES: usize = 8 << 20;
+/// Size limit for reading one part of a backup. It is generous, because a part is filled in whole chunks and may
+/// therefore exceed [`PART_BYTES`].
+const OBJECT_MAX_BYTES: u64 = 4 * PART_BYTES as u64;
+/// Pause before a failed backup is tried again. It is long, because each attempt may read the whole metadata.
+const FAILED_BACKUP_PAUSE: Duration = Duration::from_mins(10);
+/// This many of the newest backups are always kept.
+const KEPT_NEWEST: usize = 6;
+/// For this many days, the last backup of each day is kept in addition to the newest ones. A mistake may be noticed
+/// only days later.
+const KEPT_DAYS: usize = 7;
+
+/// Why a backup could not be written or read.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error(transparent)]
+    Owner(#[from] OwnerError),
+    #[error(transparent)]
+    Metadata(#[from] MetaError),
+    #[error(transparent)]
+    Store(#[from] StorageError),
+    #[error("it is encrypted with another secret key: use the key that was in use at its time")]
+    OtherKey,
+    #[error("the object {0} is damaged: choose an older backup")]
+    Damaged(BackupPart),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+/// Writes backups of the metadata to the object store at an interval, and deletes old ones.
+pub struct Backups {
+    owner: BucketOwner,
+    session: Arc<Session>,
+    keyring: Arc<Keyring>,
+    clock: Arc<dyn Clock>,
+    metrics: UpkeepMetrics,
+    /// The time between two backups. `None` if no backups are written.
+    interval: Option<Duration>,
+    started_at: Instant,
+    /// The timestamp of the newest backup that is known to be in the object store. Zero if there is none.
+    newest: AtomicU64,
+    /// The backups in the store that this cluster's secret key cannot decrypt. They are remembered so that each is read
+    /// only once.
+    foreign: Mutex<BTreeSet<BackupName>>,
+}
+
+impl Backups {
+    pub fn new(
+        owner: BucketOwner,
+        session: Arc<Session>,
+        keyring: Arc<Keyring>,
+        clock: Arc<dyn Clock>,
+        metrics: UpkeepMetrics,
+        interval: Option<Duration>,
+    ) -> Self {
+        Self {
+            owner,
+            session,
+            keyring,
+            clock,
+            metrics,
+            interval,
+            started_at: Instant::now(),
+            newest: AtomicU64::new(0),
+            foreign: Mutex::default(),
+        }
+    }
+
+    pub fn interval(&self) -> Option<Duration> {
+        self.interval
+    }
+
+    /// When the newest complete backup of this cluster began.
+    pub fn newest(&self) -> Option<Timestamp> {
+        Some(Timestamp(self.newest.load(Ordering::Relaxed)))
+            .filter(|at| at.0 > 0 && !self.owner.objects.has_other_owner())
+    }
+
+    /// Whether the last two scheduled backups were both missed. The Prometheus alert `RoadsteadBackupOld` has the same
+    /// condition.
+    pub fn is_overdue(&self) -> bool {
+        self.interval
+            .is_some_and(|interval| self.age() > interval.saturating_mul(2).saturating_add(FAILED_BACKUP_PAUSE))
+    }
+
+    fn age(&self) -> Duration {
+        self.newest().map_or_else(|| self.started_at.elapsed(), |at| self.clock.now().since(at))
+    }
+
+    /// Writes backups when they are due, for ever.
+    pub async fn run(self: Arc<Self>) {
+        let Some(interval) = self.interval else { return };
+        let pause = limits::CHECK_EVERY.min(interval);
+        let mut next_attempt = Instant::now() + pause;
+        // Each process writes one backup even if a recent one exists. That one may predate a restore or a new
+        // secret key, or belong to a former owner of the store.
+        let mut has_written = false;
+        loop {
+            has_written &= !self.owner.objects.has_other_owner();
+            // The error is ignored: if the store is unavailable, the attempt to write a backup below reports it.
+            drop(self.find_newest().await);
+            let is_due = !has_written || self.newest().is_none() || self.age() >= interval;
+            if is_due && Instant::now() >= next_attempt && self.session.is_oldest_in_region() {
+                match self.renew().await {
+                    Ok(()) => has_written = true,
+                    Err(BackupError::Owner(OwnerError::Other { .. })) => {}
+                    Err(error) => {
+                        warn!(
+                            error = &error as &dyn std::error::Error,
+                            "the backup of the metadata failed; it is tried again"
+                        );
+                        next_attempt = Instant::now() + FAILED_BACKUP_PAUSE.min(interval);
+                    }
+                }
+            }
+            self.metrics.backup_age.set(self.age().as_secs());
+            self.metrics.backup_interval.set(interval.as_secs());
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Whether the secret key decrypts a backup. A failed read is not remembered, because the store may be unavailable
+    /// or may have archived the object.
+    async fn is_own(&self, backup: &Backup) -> bool {
+        if self.foreign.lock().contains(&backup.name) {
+            return false;
+        }
+        match check_key(&self.owner.store, &self.keyring, backup).await {
+            Ok(()) => return true,
+            Err(BackupError::OtherKey | BackupError::Damaged(_)) => {
+                warn!(backup = %backup.name, "the secret key does not open a backup in the store; it does not count");
+                self.foreign.lock().insert(backup.name);
+            }
+            Err(error) => {
+                warn!(backup = %backup.name, %error, "a backup in the store cannot be read; it does not count")
+            }
+        }
+        false
+    }
+
+    async fn find_newest(&self) -> Result<(), BackupError> {
+        let backups = self.owner.store.backups().await?;
+        let listed: BTreeSet<BackupName> = backups.iter().map(|backup| backup.name).collect();
+        self.foreign.lock().retain(|name| listed.contains(name));
+        let mut newest = 0;
+        for backup in usable(&backups, self.clock.now()) {
+            if self.newest() == Some(backup.name.time()) || self.is_own(backup).await {
+                newest = backup.name.time().0;
+                break;
+            }
+        }
+        self.newest.store(newest, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Writes a backup, and deletes those that are no longer needed.
+    async fn renew(&self) -> Result<(), BackupError> {
+        self.owner.check().await?;
+        // Old backups are also deleted before writing, so that the incomplete ones of failed attempts do not
+        // accumulate.
+        self.delete_unneeded().await?;
+        let backup = BackupName::at(self.clock.now());
+        let bytes = write(&self.owner.store, &self.keyring, backup, self.owner.meta.snapshot().await?).await?;
+        self.foreign.lock().remove(&backup);
+        self.newest.store(backup.time().0, Ordering::Relaxed);
+        info!(%backup, bytes, "wrote a backup of the metadata");
+        self.delete_unneeded().await
+    }
+
+    async fn delete_unneeded(&self) -> Result<(), BackupError> {
+        let backups = self.owner.store.backups().await?;
+        let mut own = Vec::new();
+        for backup in usable(&backups, self.clock.now()) {
+            if self.is_own(backup).await {
+                own.push(backup);
+            }
+        }
+        for backup in unneeded(&backups, &own) {
+            if let Err(error) = self.owner.store.delete(backup).await {
+                warn!(backup = %backup.name, %error, "an old backup cannot be deleted");
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Writes a raft snapshot of the metadata to the object store as a backup. Returns the number of bytes stored.
+async fn write(
+    store: &ClusterObjects,
+    keyring: &Arc<Keyring>,
+    backup: BackupName,
+    mut pieces: SnapshotPieces,
+) -> Result<usize, BackupError> {
+    let mut part = BackupPart { backup, number: 0, is_last: false };
+    let mut bytes = 0;
+    while !part.is_last {
+        let mut content = Vec::new();
+        while content.len() < PART_BYTES && !part.is_last {
+            let piece = pieces.try_next().await?;
+            part.is_last = piece.is_none();
+            content.extend(piece.unwrap_or_default());
+        }
+        let keyring = Arc::clone(keyring);
+        let object = offload(move || encode(&keyring, part, &content)).await.map_err(io::Error::other)??;
+        bytes += object.len();
+        store.put_part(part, object.into()).await?;
+        part.number += 1;
+    }
+    Ok(bytes)
+}
+
+fn encode(keyring: &Keyring, part: BackupPart, content: &[u8]) -> io::Result<Vec<u8>> {
+    let mut compressed = Vec::new();
+    GzEncoder::new(content, Compression::fast()).read_to_end(&mut compressed)?;
+    keyring.seal_object(&part.to_string(), compressed).map_err(io::Error::other)
+}
+
+/// Reads one part of a backup, decrypts and decompresses it, and writes the result to `out`.
+///
+/// # Errors
+/// If the object cannot be read or decrypted, or `out` fails.
+pub async fn read_part(
+    store: &ClusterObjects,
+    keyring: &Keyring,
+    part: BackupPart,
+    out: &mut impl Write,
+) -> Result<(), BackupError> {
+    io::copy(&mut GzDecoder::new(&open_part(store, keyring, part).await?[..]), out)?;
+    Ok(())
+}
+
+async fn open_part(store: &ClusterObjects, keyring: &Keyring, part: BackupPart) -> Result<Vec<u8>, BackupError> {
+    let object = store.get_part(part, OBJECT_MAX_BYTES).await?.ok_or(BackupError::Damaged(part))?;
+    match keyring.open_object(&part.to_string(), &object) {
+        Ok(mut compressed) => Ok(std::mem::take(&mut *compressed)),
+        Err(SealError::OtherKey) => Err(BackupError::OtherKey),
+        Err(_) => Err(BackupError::Damaged(part)),
+    }
+}
+
+/// The complete backups, the newest first. Backups that are dated in the future are left out.
+pub fn usable(backups: &[Backup], now: Timestamp) -> impl Iterator<Item = &Backup> {
+    backups
+        .iter()
+        .filter(move |backup| backup.is_complete() && backup.name.time() <= now.after(limits::WRONG_CLOCK_MARGIN))
+}
+
+/// Checks that the secret key decrypts a complete backup, by opening its last part. That part is written after all
+/// others.
+///
+/// # Errors
+/// [`BackupError::OtherKey`] or [`BackupError::Damaged`] if this key has not written the backup.
+pub async fn check_key(store: &ClusterObjects, keyring: &Keyring, backup: &Backup) -> Result<(), BackupError> {
+    open_part(store, keyring, *backup.parts.last().expect("a listed backup has a part")).await.map(drop)
+}
+
+/// Selects the backups to delete. `own` lists the complete backups that the current secret key decrypts, newest first.
+/// None is deleted for its age alone, so the last ones survive even if new backups keep failing. A backup that the key
+/// does not decrypt may belong to an earlier key. It is kept until `own` has newer backups from `KEPT_DAYS` different
+/// days.
+fn unneeded<'a>(backups: &'a [Backup], own: &[&Backup]) -> Vec<&'a Backup> {
+    let mut last_of_days = own.to_vec();
+    last_of_days.dedup_by_key(|backup| Day::of(backup.name.time()));
+    last_of_days.truncate(KEPT_DAYS);
+    let is_unneeded = |backup: &&Backup| match own.iter().position(|own| own.name == backup.name) {
+        Some(newer) => newer >= KEPT_NEWEST && !last_of_days.contains(backup),
+        None => {
+            !backup.is_complete() || last_of_days.get(KEPT_DAYS - 1).is_some_and(|oldest| backup.name < oldest.name)
+        }
+    };
+    backups.iter().filter(is_unneeded).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: u64 = 3600 * 1000;
+
+    fn backup(hour: u64, parts: &[(u32, bool)]) -> Backup {
+        let name = BackupName::at(Timestamp(hour * HOUR));
+        Backup {
+            name,
+            parts: parts.iter().map(|&(number, is_last)| BackupPart { backup: name, number, is_last }).collect(),
+        }
+    }
+
+    fn unneeded_at(backups: &[Backup], hour: u64) -> Vec<&Backup> {
+        unneeded(backups, &usable(backups, Timestamp(hour * HOUR)).collect::<Vec<_>>())
+    }
+
+    #[tokio::test]
+    async fn a_large_snapshot_comes_back_from_its_parts_and_one_that_breaks_off_is_no_backup() {
+        let store = roadstead_storage::testing::faulty::FaultyStore::in_memory_bucket().cluster_objects();
+        let keyring = Arc::new(Keyring::generate().unwrap());
+        let pieces = || (0..3).map(|byte| Ok(vec![byte; PART_BYTES / 2]));
+        let [first, second] = [1, 2].map(|hour| BackupName::at(Timestamp(hour * HOUR)));
+        write(&store, &keyring, first, Box::pin(futures::stream::iter(pieces()))).await.unwrap();
+        let broken = pieces().chain([Err(MetaError::Compacted)]);
+        write(&store, &keyring, second, Box::pin(futures::stream::iter(broken))).await.unwrap_err();
+
+        let backups = store.backups().await.unwrap();
+        let newest = usable(&backups, second.time()).next().unwrap();
+        assert_eq!((backups.len(), newest.name, newest.parts.len()), (2, first, 2));
+        let mut snapshot = Vec::new();
+        for part in &newest.parts {
+            read_part(&store, &keyring, *part, &mut snapshot).await.unwrap();
+        }
+        assert!(snapshot == pieces().map(Result::unwrap).collect::<Vec<_>>().concat());
+    }
+
+    #[test]
+    fn the_last_six_backups_stay_and_one_for_each_of_seven_days() {
+        let mut backups = Vec::new();
+        for hour in (0..=30 * 24).step_by(4) {
+            backups.insert(0, backup(hour, &[(0, true)]));
+            let deleted: Vec<Backup> = unneeded_at(&backups, hour).into_iter().cloned().collect();
+            backups.retain(|backup| !deleted.contains(backup));
+        }
+        let ages: Vec<u64> = backups.iter().map(|backup| 30 * 24 - backup.name.time().0 / HOUR).collect();
+        assert_eq!(ages, [0, 4, 8, 12, 16, 20, 28, 52, 76, 100, 124]);
+        assert_eq!(unneeded_at(&backups, 400 * 24), [] as [&Backup; 0]);
+    }
+
+    #[test]
+    fn a_backup_with_a_missing_part_or_from_the_future_is_not_the_newest() {
+        let backups = [
+            backup(99, &[(0, true)]),
+            backup(3, &[(0, false)]),
+            backup(2, &[(1, true)]),
+            backup(1, &[(0, false), (1, true)]),
+        ];
+        assert_eq!(usable(&backups, Timestamp(4 * HOUR)).collect::<Vec<_>>(), [&backups[3]]);
+        assert_eq!(unneeded_at(&backups, 4), [&backups[1], &backups[2]]);
+    }
+
+    #[test]
+    fn a_backup_of_another_key_stays_until_own_ones_of_seven_days_have_followed() {
+        let backups: Vec<Backup> = (0..=7).rev().map(|day| backup(day * 24, &[(0, true)])).collect();
+        let own: Vec<&Backup> = backups.iter().collect();
+        assert_eq!(unneeded(&backups, &own[..6]), [] as [&Backup; 0]);
+        assert_eq!(unneeded(&backups, &own[..7]), [&backups[7]]);
+    }
+}

@@ -1,0 +1,100 @@
+//! Applies the age limits that the cleanup policies of the groups set.
+//!
+//! In each region, the gateway that has been in the cluster longest starts a cleanup when one is due, or when another
+//! region has begun one. The metadata store selects the images to delete. It spares those that a rule pins or holds
+//! back, and those that are configured as protected.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use roadstead_api::ObjectLine;
+use roadstead_proto::cache::object::{Evicted, ProtectedImages};
+use roadstead_proto::configuration::cleanup_policy::CleanupRun;
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::time::Timestamp;
+use roadstead_records::audit::queue::AuditLog;
+use roadstead_records::audit::record::ChangeRecord;
+use roadstead_records::statistics::UsageLog;
+use tracing::{debug, info};
+
+use super::store_space::evict;
+use crate::metrics::UpkeepMetrics;
+use roadstead_cache::cluster::clock_check::ClockCheck;
+
+pub struct AgeLimits {
+    pub meta: Arc<dyn MetaStore>,
+    /// This gateway's recent uses of cached content that are not yet written to the metadata store.
+    pub usage: Arc<UsageLog>,
+    pub audit: Arc<AuditLog>,
+    pub clock_check: Arc<ClockCheck>,
+    pub metrics: UpkeepMetrics,
+    pub protected: Vec<ProtectedImages>,
+}
+
+impl AgeLimits {
+    /// Checks once a minute whether a group's cleanup of old images is due. Never returns.
+    pub async fn run(self) {
+        let mut completed = HashMap::new();
+        self.clock_check.session.until_fleet_is_known().await;
+        loop {
+            if let Err(error) = self.check(&mut completed).await {
+                debug!(%error, "the age limits could not be applied: this is tried again");
+            }
+            tokio::time::sleep(limits::CHECK_EVERY).await;
+        }
+    }
+
+    /// Runs the cleanups of old images that are due. For each group, `completed` holds the start time of the last
+    /// cleanup that this gateway has finished.
+    async fn check(&self, completed: &mut HashMap<GroupId, Timestamp>) -> Result<(), MetaError> {
+        let ClockCheck { clock, session, snapshots, .. } = &*self.clock_check;
+        if !session.is_oldest_in_region() {
+            return Ok(());
+        }
+        for policy in self.meta.configuration(Consistency::Local).await?.cleanup_policies {
+            let latest = policy.last_run.map(|run| run.at).filter(|_| policy.settings.enabled);
+            if !policy.is_due(clock.now()) && latest.is_none_or(|at| completed.get(&policy.group) == Some(&at)) {
+                continue;
+            }
+            let group = snapshots.current().group_path(policy.group);
+            let Some(confirmed) = self.clock_check.confirmed().await else {
+                info!(group, "a cleanup waits until the bucket or an upstream confirms this gateway's clock");
+                continue;
+            };
+            // Recent pulls are first reported to the metadata store, so that it does not take their images for unused.
+            self.usage.send().await;
+            let region = session.region().clone();
+            let protected = self.protected.clone();
+            let step = Command::EvictUnused { region, group: policy.group, protected, confirmed };
+            let Evicted { objects, bytes, .. } = evict(&*self.meta, step).await?;
+            self.metrics.evicted_objects.add(objects);
+            self.metrics.evicted_bytes.add(bytes);
+            if objects > 0 {
+                info!(group, objects, bytes, "images that exceed the age limit of their group were evicted");
+            }
+            if let Some(run) = self.last_run(policy.group).await? {
+                completed.insert(policy.group, run.at);
+                if policy.settings.notify_on_success && latest != Some(run.at) {
+                    self.notify(policy.group, run.at).await;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn last_run(&self, group: GroupId) -> Result<Option<CleanupRun>, MetaError> {
+        let policies = self.meta.configuration(Consistency::Local).await?.cleanup_policies;
+        Ok(policies.iter().find(|policy| policy.group == group).and_then(|policy| policy.last_run))
+    }
+
+    /// Writes an audit record of a finished cleanup. GitLab sends an email at this point, but Roadstead sends no mail.
+    async fn notify(&self, group: GroupId, at: Timestamp) {
+        let object = ObjectLine { kind: "cleanup_policy".to_owned(), id: None, name: None };
+        let record = ChangeRecord::by_system(at, "cleanup_policy.run", "ok".to_owned());
+        self.audit.change(ChangeRecord { group: Some(group), object, ..record }).await;
+    }
+}

@@ -1,0 +1,147 @@
+//! Keeps each group within its quota of cache entries (`entries_per_group`), which bounds the size of the metadata.
+//!
+//! The gateway that has been in the cluster longest removes the entries that were unused for longest. Every gateway
+//! stops recording new entries for a group that is far over its quota.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::limits;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::time::Timestamp;
+use roadstead_records::statistics::UsageLog;
+use tokio::time::sleep;
+use tracing::{debug, warn};
+
+use roadstead_cache::cluster::clock_check::ClockCheck;
+use roadstead_cache::stored_objects::StoredObjects;
+
+use crate::metrics::UpkeepMetrics;
+
+/// Pause between two batches of removed cache entries, because each batch makes the gateways drop the metadata rows
+/// that they hold in memory. A million entries take a quarter of an hour.
+const STEP_PAUSE: Duration = Duration::from_secs(1);
+/// A group that is over its quota first loses the cache entries that were unused for this long. While that is not
+/// enough, the time is halved.
+const FIRST_ROUND_KEEPS: Duration = Duration::from_hours(32 * 24);
+/// No new cache entries are recorded for a group that has this many times its quota. Entries used in the last hour are
+/// never removed, so without this limit they could fill the disks of the metadata nodes.
+const FULL_QUOTAS: u64 = 2;
+
+pub struct EntryQuota {
+    pub meta: Arc<dyn MetaStore>,
+    /// This gateway's recent uses of cached content that are not yet written to the metadata store.
+    pub usage: Arc<UsageLog>,
+    pub clock_check: Arc<ClockCheck>,
+    pub metrics: UpkeepMetrics,
+    pub objects: Arc<StoredObjects>,
+    pub entries_per_group: u64,
+}
+
+/// The number of cache entries that count towards one group's quota, and the upstreams that they belong to.
+#[derive(Default)]
+struct GroupEntries {
+    count: u64,
+    upstreams: Vec<UpstreamId>,
+}
+
+impl EntryQuota {
+    /// Checks once a minute whether a group has more cache entries than its quota allows. Never returns.
+    pub async fn run(self) {
+        self.clock_check.session.until_fleet_is_known().await;
+        loop {
+            if let Err(error) = self.check().await {
+                debug!(%error, "the quotas of cache entries could not be checked");
+            }
+            sleep(limits::CHECK_EVERY).await;
+        }
+    }
+
+    async fn check(&self) -> Result<(), MetaError> {
+        let mut over_quota = self.entries().await?;
+        over_quota.retain(|_, entries| entries.count > self.entries_per_group);
+        let full = over_quota.iter().filter(|(_, entries)| entries.count / FULL_QUOTAS >= self.entries_per_group);
+        self.objects.set_full_groups(full.map(|(group, _)| *group).collect());
+        self.metrics.groups_over_quota.set(over_quota.len() as u64);
+        let session = &self.clock_check.session;
+        for (group, entries) in over_quota {
+            if session.has_oldest_session(&session.fleet().gateways)
+                && let Some(now) = self.clock_check.confirmed().await
+            {
+                self.reduce(group, &entries, now).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn entries(&self) -> Result<HashMap<GroupId, GroupEntries>, MetaError> {
+        let configuration = self.meta.configuration(Consistency::Local).await?;
+        let counts: HashMap<_, _> = self.meta.entry_counts(Consistency::Local).await?.0.into_iter().collect();
+        let mut of_groups = HashMap::<_, GroupEntries>::new();
+        for upstream in &configuration.upstreams {
+            // A count is ignored if the upstream's whole cache was invalidated after it was taken, which changes
+            // `epoch`.
+            let count = counts.get(&upstream.id).filter(|count| count.epoch == upstream.epoch);
+            for (group, cost) in count.into_iter().flat_map(|count| count.costs(upstream.group)) {
+                let entries = of_groups.entry(group).or_default();
+                entries.count += cost;
+                entries.upstreams.push(upstream.id);
+            }
+        }
+        Ok(of_groups)
+    }
+
+    /// Removes the entries that were unused for longest, until a tenth of the quota is free.
+    async fn reduce(&self, group: GroupId, entries: &GroupEntries, now: Timestamp) -> Result<(), MetaError> {
+        let path = self.clock_check.snapshots.current().group_path(group);
+        let quota = self.entries_per_group;
+        warn!(
+            group = path,
+            entries = entries.count,
+            quota,
+            "a group exceeds its quota of cache entries: the entries that were unused for longest are dropped"
+        );
+        let mut keep = FIRST_ROUND_KEEPS;
+        // The loop stops at `LAST_USED_INTERVAL`, because the time of an entry's last use is not recorded more
+        // precisely.
+        while keep >= limits::LAST_USED_INTERVAL {
+            for upstream in &entries.upstreams {
+                self.drop_unused(group, *upstream, now.before(keep)).await?;
+            }
+            if self.entries().await?.get(&group).is_none_or(|left| left.count <= quota - quota / 10) {
+                return Ok(());
+            }
+            keep /= 2;
+        }
+        warn!(
+            group = path,
+            quota,
+            "a group exceeds its quota, but all of its cache entries are in use: raise entries_per_group, or wait"
+        );
+        Ok(())
+    }
+
+    async fn drop_unused(
+        &self,
+        group: GroupId,
+        upstream: UpstreamId,
+        unused_since: Timestamp,
+    ) -> Result<(), MetaError> {
+        let mut after = None;
+        loop {
+            // Recent pulls are first reported to the metadata store, so that it does not take their cache entries for
+            // unused.
+            self.usage.send().await;
+            match self.meta.propose(Command::DropUnused { group, upstream, unused_since, after }).await? {
+                Outcome::UnusedDropped { next: Some(next) } => after = Some(next),
+                _ => return Ok(()),
+            }
+            sleep(STEP_PAUSE).await;
+        }
+    }
+}

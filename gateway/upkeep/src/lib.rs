@@ -1,0 +1,12 @@
+//! Background work that no request waits for: eviction, the removal of obsolete rows, backups, scheduled warm-ups and
+//! alerts.
+
+pub mod backups;
+pub mod cleanup_policy_timer;
+pub mod credential_alerts;
+pub mod daily_sweep_timer;
+pub mod entry_quota;
+pub mod expiry_watch;
+pub mod metrics;
+pub mod store_space;
+pub mod warm_up_schedule;

@@ -1,0 +1,25 @@
+//! The metrics of the space in the object store, of evictions and of backups.
+
+roadstead_base::metrics_table!(UpkeepMetrics {
+    store_bytes: Gauge(
+        "roadstead_store_bytes",
+        "Bytes in the object store of the region: live, or retired and about to be deleted",
+    ),
+    store_objects: Gauge("roadstead_store_objects", "Objects in the object store of the region, by state"),
+    store_limit: Gauge(
+        "roadstead_store_limit_bytes",
+        "What the object store may take. Above 95 % of it, no more layers are stored",
+    ),
+    other_owner: Gauge(
+        "roadstead_store_other_owner",
+        "1 if the object store belongs to another cluster or region, so that nothing is stored",
+    ),
+    evicted_objects: Counter("roadstead_evicted_objects", "Objects that this gateway evicted, for space or by age"),
+    evicted_bytes: Counter("roadstead_evicted_bytes", "Size of the objects that this gateway evicted"),
+    groups_over_quota: Gauge("roadstead_groups_over_quota", "Groups with more cache entries than `entries_per_group`"),
+    backup_age: Gauge(
+        "roadstead_backup_age_seconds",
+        "Age of the newest backup of the metadata in the object store; without one, the time since the start",
+    ),
+    backup_interval: Gauge("roadstead_backup_interval_seconds", "The configured time between two backups"),
+});

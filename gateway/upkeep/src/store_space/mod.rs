@@ -1,0 +1,424 @@
+//! Keeps the object store of a region within its limit, and deletes the objects that are no longer needed.
+//!
+//! Every gateway follows the list of retired objects (those due for deletion), starts no new reads of them, and reports
+//! with its heartbeats which of them it still reads. One gateway of each region, the *keeper*, evicts and deletes. It
+//! is the one that has been in the cluster longest. All its work can be repeated, so two keepers for a moment do no
+//! harm, and another gateway continues when the keeper dies.
+//!
+//! `roadstead_state::stored::objects` decides when an object is retired, and `roadstead_state::stored::eviction_and_protection` which
+//! one is evicted next. [`roadstead_cache::stored_objects`] counts reads.
+
+mod audit_log_size_limit;
+mod bucket_owner;
+mod eviction_thresholds;
+mod scrub_and_gc;
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use roadstead_base::config::{SpaceSettings, StorageLimit};
+use roadstead_base::metrics::KeyValue;
+use roadstead_base::telemetry::log_limit::LogLimit;
+use roadstead_metadata::configuration_watch::Snapshots;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::cache::lease::SessionId;
+use roadstead_proto::cache::object::{EvictObjects, Evicted, Retired, StorageQuery, StoreUsage};
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::fleet::{FleetMember, Report};
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_records::audit::AuditRetention;
+use roadstead_storage::blob::BlobStore;
+use roadstead_storage::disk_tier::DiskTier;
+use roadstead_storage::free_space::volume_of;
+use tokio::time::Instant;
+use tracing::{debug, info, warn};
+
+use roadstead_cache::cluster::session::Session;
+use roadstead_cache::stored_objects::StoredObjects;
+
+use crate::metrics::UpkeepMetrics;
+pub use bucket_owner::{BucketOwner, OwnerError};
+pub use eviction_thresholds::Marks;
+pub use scrub_and_gc::{ListedObjects, ScrubError, Scrubber, VerifiedObjects};
+
+/// Length of one round of verifying stored objects, and of the pause between rounds. Before each round, the store is
+/// compared with the metadata if that is due.
+const SCRUB_EVERY: Duration = Duration::from_mins(10);
+/// Bytes per second that are read to verify stored objects: one percent of a core, and 170 GB a day.
+const VERIFIED_PER_SECOND: u64 = 2 * 1024 * 1024;
+/// Pause after an eviction that could not free enough space, because too many images are configured as exempt from
+/// eviction. Images that are pulled meanwhile can be evicted by the next attempt.
+const EVICTION_PAUSE: Duration = Duration::from_secs(30);
+/// How often eviction looks again at the content that it has skipped as protected. A protected tag may have moved to a
+/// new digest, so that its former content can be evicted.
+const PROTECTED_CHECK_EVERY: Duration = Duration::from_hours(24);
+/// Pause for each damaged object that the background verification finds. It keeps a store that has lost its content
+/// from being refilled at once, which would overload the upstreams.
+const REPAIR_PAUSE: Duration = Duration::from_secs(1);
+/// Most objects that are deleted from the store in one batch. The deletions are recorded in the metadata after each
+/// batch.
+const DELETED_AT_ONCE: usize = 1000;
+/// Concurrent deletions. A bucket takes some 50 ms for each.
+const DELETIONS: usize = 16;
+
+/// Keeps the object store within its size limit: evicts images, deletes objects that are no longer needed, and verifies
+/// the others.
+pub struct SpaceManager {
+    pub meta: Arc<dyn MetaStore>,
+    pub store: Arc<dyn BlobStore>,
+    pub disk: Option<Arc<DiskTier>>,
+    pub objects: Arc<StoredObjects>,
+    pub session: Arc<Session>,
+    pub snapshots: Arc<Snapshots>,
+    pub metrics: UpkeepMetrics,
+    pub scrubber: Arc<Scrubber>,
+    pub audit: AuditRetention,
+    pub settings: SpaceSettings,
+    /// How long a presigned URL of the object store stays valid. Zero if clients are not redirected to such URLs.
+    pub url_expiry: Duration,
+}
+
+/// Repeats the eviction command `step`, which evicts one batch, until nothing is left to evict. Returns the totals of
+/// all batches.
+///
+/// # Errors
+/// If the metadata is unavailable.
+pub async fn evict(meta: &dyn MetaStore, step: Command) -> Result<Evicted, MetaError> {
+    let mut sum = Evicted::default();
+    while let Outcome::Evicted(evicted) = meta.propose(step.clone()).await? {
+        sum.objects += evicted.objects;
+        sum.bytes += evicted.bytes;
+        sum.is_complete = evicted.is_complete;
+        if evicted.is_complete {
+            break;
+        }
+    }
+    Ok(sum)
+}
+
+/// State that is kept between two checks of the store, so that work is not repeated.
+#[derive(Default)]
+struct KeeperProgress {
+    /// The revision of the configuration at the last check for invalidated cache entries.
+    configuration: Option<Revision>,
+    next_eviction: Option<Instant>,
+    /// When eviction was last told to look again at the images that it has skipped as protected. It is `None` at
+    /// startup, so that this happens at once: the list of protected images may have changed while this process was not
+    /// running.
+    protected_forgotten_at: Option<Instant>,
+    next_owner_check: Option<Instant>,
+    is_full: bool,
+    /// The gateways of the region at the last check.
+    sessions: BTreeSet<SessionId>,
+    /// When a gateway of the region was last found to have stopped. The first check sets it too, because a gateway may
+    /// have stopped just before this one started.
+    gateway_ended_at: Option<Instant>,
+    protected: LogLimit,
+    undeleted: LogLimit,
+}
+
+impl KeeperProgress {
+    /// Stores the gateways that run in the region now (`sessions`). If one has stopped since the last check, notes the
+    /// time.
+    fn note_sessions(&mut self, sessions: BTreeSet<SessionId>) {
+        if self.gateway_ended_at.is_none() || !self.sessions.is_subset(&sessions) {
+            self.gateway_ended_at = Some(Instant::now());
+        }
+        self.sessions = sessions;
+    }
+
+    /// Whether a client may still have a presigned URL from a gateway that has stopped, for an object that was
+    /// scheduled for deletion `retired_for` ago. Running gateways report their URLs, but stopped ones cannot.
+    fn may_have_url(&self, retired_for: Duration, url_expiry: Duration) -> bool {
+        retired_for < url_expiry && self.gateway_ended_at.is_some_and(|at| at.elapsed() < url_expiry)
+    }
+}
+
+impl SpaceManager {
+    /// Checks the space in use, evicts, verifies objects and limits the audit log, for ever.
+    pub async fn run(self) {
+        let mut progress = KeeperProgress::default();
+        let work = async {
+            loop {
+                while match self.check(&mut progress).await {
+                    Ok(has_changed) => has_changed,
+                    Err(error) => {
+                        debug!(%error, "the object store could not be checked");
+                        false
+                    }
+                } {}
+                drop(tokio::time::timeout(limits::FAST_CHECK_EVERY, self.objects.until_check_due()).await);
+            }
+        };
+        tokio::join!(work, self.scrub(), self.limit_audit_log());
+    }
+
+    /// Periodically compares the store with the metadata, and verifies stored objects. Never returns.
+    async fn scrub(&self) {
+        let mut compared_at: Option<Instant> = None;
+        // Where the verification of stored objects continues: `Some(Some(digest))` after that digest, `Some(None)` at
+        // the beginning, and `None` when the pass is complete. Each comparison of the store with the metadata starts a
+        // new pass unless one is running. A pass may take longer than this process runs, so the first one begins at a
+        // random digest.
+        let mut verified = Some(Some(Digest::sha256(&self.scrubber.clock.now().0.to_be_bytes())));
+        loop {
+            tokio::time::sleep(SCRUB_EVERY.min(self.settings.unknown_after)).await;
+            if !self.session.is_oldest_in_region() {
+                continue;
+            }
+            if compared_at.is_none_or(|at| at.elapsed() >= self.settings.unknown_after) {
+                compared_at = Some(Instant::now());
+                verified.get_or_insert(None);
+                if let Err(error) = self.scrubber.find_unknown(self.settings.unknown_after, true, |_| ()).await {
+                    warn!(%error, "the object store could not be compared with the metadata");
+                }
+            }
+            let end = Instant::now() + SCRUB_EVERY;
+            while let Some(after) = verified
+                && Instant::now() < end
+            {
+                match self.scrubber.verify(after, VERIFIED_PER_SECOND).await {
+                    Ok(objects) => {
+                        verified = objects.next.map(Some);
+                        let damaged = u32::try_from(objects.damaged.len()).unwrap_or(u32::MAX);
+                        tokio::time::sleep(REPAIR_PAUSE * damaged).await;
+                    }
+                    Err(error) => {
+                        debug!(%error, "stored objects could not be verified");
+                        break;
+                    }
+                }
+            }
+        }
+    }
+
+    fn report(&self, usage: StoreUsage, limit: Option<u64>) {
+        for (state, objects, bytes) in
+            [("live", usage.live_objects, usage.live_bytes), ("retired", usage.retired_objects, usage.retired_bytes)]
+        {
+            self.metrics.store_objects.set_with(KeyValue::new("state", state), objects);
+            self.metrics.store_bytes.set_with(KeyValue::new("state", state), bytes);
+        }
+        if let Some(limit) = limit {
+            self.metrics.store_limit.set(limit);
+        }
+    }
+
+    /// Checks the space in use and, on the gateway that manages the region's store, evicts and deletes objects. Returns
+    /// whether the space in use has changed, in which case the caller checks again at once.
+    ///
+    /// # Errors
+    /// If the metadata is unavailable. The next check continues.
+    async fn check(&self, progress: &mut KeeperProgress) -> Result<bool, MetaError> {
+        let usage = self.close_retired().await?;
+        let marks = self.marks(usage);
+        let limit = marks.map(|marks| marks.limit);
+        self.report(usage, limit);
+        let is_owner = self.owns_store(progress).await;
+        self.metrics.other_owner.set((!is_owner).into());
+        self.objects.set_limit(limit, usage.bytes());
+        let is_full = is_owner && self.objects.is_full();
+        if is_full && !progress.is_full {
+            let used = usage.bytes();
+            info!(used, ?limit, "the object store is full: no more layers are stored until unused images are deleted");
+        }
+        progress.is_full = is_full;
+        let members = self.session.region_members();
+        progress.note_sessions(members.iter().map(|member| member.session).collect());
+        if !self.session.has_oldest_session(&members) || !is_owner {
+            return Ok(false);
+        }
+        let configuration = self.snapshots.current().revision;
+        if progress.configuration != Some(configuration) {
+            let has_dropped = self.drop_invalidated_entries().await?;
+            progress.configuration = Some(configuration);
+            if has_dropped {
+                // Less space is in use now, so it is read again before anything is evicted.
+                return Ok(true);
+            }
+        }
+        if progress.protected_forgotten_at.is_none_or(|at| at.elapsed() >= PROTECTED_CHECK_EVERY) {
+            evict(
+                &*self.meta,
+                Command::EvictObjects(EvictObjects { forget_protected: true, ..self.eviction(u64::MAX) }),
+            )
+            .await?;
+            progress.protected_forgotten_at = Some(Instant::now());
+        }
+        if let Some(live_bytes) = marks.and_then(|marks| marks.eviction_target(usage))
+            && progress.next_eviction.is_none_or(|at| Instant::now() >= at)
+        {
+            let evicted = self.evict(live_bytes).await?;
+            // If too little was evicted, the store's size is read again before that is reported: a user may have
+            // deleted images in the meantime.
+            if usage.live_bytes.saturating_sub(evicted) > live_bytes
+                && self.close_retired().await?.live_bytes > live_bytes
+            {
+                progress.next_eviction = Some(Instant::now() + EVICTION_PAUSE);
+                progress.protected_forgotten_at.take_if(|at| at.elapsed() >= limits::SLOW_CHECK_EVERY);
+                if progress.protected.allows() {
+                    warn!(
+                        "the object store is full of protected images: raise storage_budget, or protect fewer images"
+                    );
+                }
+            }
+        }
+        if usage.retired_objects > 0 { self.delete_retired(&members, progress).await } else { Ok(false) }
+    }
+
+    /// Whether the object store belongs to this cluster and region. Only then may objects be stored in it or deleted
+    /// from it.
+    async fn owns_store(&self, progress: &mut KeeperProgress) -> bool {
+        if progress.next_owner_check.is_none_or(|at| Instant::now() >= at) {
+            // A failed check leaves the last known owner in place, because an outage does not show who owns the store.
+            let checked = self.scrubber.owner.check().await;
+            let checked =
+                checked.inspect_err(|error| debug!(%error, "the object store is not known to be this cluster's"));
+            // A failed check is repeated soon, because another gateway may meanwhile make this cluster the owner of the
+            // store.
+            progress.next_owner_check =
+                Some(Instant::now() + checked.map_or(limits::BUCKET_RETRY_PAUSE, |()| limits::SLOW_CHECK_EVERY));
+        }
+        !self.objects.has_other_owner()
+    }
+
+    /// Stops new reads of the objects that were scheduled for deletion since the last check. Returns the space in use.
+    async fn close_retired(&self) -> Result<StoreUsage, MetaError> {
+        loop {
+            let region = self.session.region().clone();
+            let after = self.objects.closed();
+            let view = self.meta.storage(&StorageQuery { region, after }, Consistency::Local).await?;
+            let Some(last) = view.retired.last() else { return Ok(view.usage) };
+            self.objects.close(&view.retired, last.revision);
+            if let Some(disk) = &self.disk {
+                for retired in view.retired.iter().filter(|retired| !retired.is_live) {
+                    disk.remove(retired.object);
+                }
+            }
+        }
+    }
+
+    fn marks(&self, usage: StoreUsage) -> Option<Marks> {
+        match &self.settings.limit {
+            StorageLimit::Budget(bytes) => Some(Marks::of_budget(*bytes)),
+            StorageLimit::Volume(path) => match volume_of(path) {
+                Ok(volume) => Some(Marks::of_volume(volume, usage.bytes() + self.audit.space.stored())),
+                Err(error) => {
+                    debug!(path = %path.display(), %error, "the free space of the volume is unknown");
+                    None
+                }
+            },
+            StorageLimit::Unlimited => None,
+        }
+    }
+
+    /// Removes the cache entries of upstreams that were emptied, deleted, or given another address or account. The
+    /// objects of these entries are scheduled for deletion.
+    async fn drop_invalidated_entries(&self) -> Result<bool, MetaError> {
+        let mut has_dropped = false;
+        while let Outcome::InvalidatedDropped { is_complete: false, .. } =
+            self.meta.propose(Command::DropInvalidated).await?
+        {
+            has_dropped = true;
+        }
+        Ok(has_dropped)
+    }
+
+    fn eviction(&self, live_bytes: u64) -> EvictObjects {
+        EvictObjects {
+            region: self.session.region().clone(),
+            live_bytes,
+            protected: self.settings.protected_images.clone(),
+            forget_protected: false,
+            divided_bytes: live_bytes,
+        }
+    }
+
+    /// Evicts images until the remaining ones take at most `live_bytes`. Returns the size of the evicted objects.
+    async fn evict(&self, live_bytes: u64) -> Result<u64, MetaError> {
+        let Evicted { objects, bytes, .. } =
+            evict(&*self.meta, Command::EvictObjects(self.eviction(live_bytes))).await?;
+        self.metrics.evicted_objects.add(objects);
+        self.metrics.evicted_bytes.add(bytes);
+        if objects > 0 {
+            info!(objects, bytes, "images that were not used for longest were evicted from the object store");
+        }
+        Ok(bytes)
+    }
+
+    /// Deletes the objects that are due for deletion and that no gateway of the region reads.
+    ///
+    /// `members` holds each gateway's report of the objects that it reads, and must be fetched before this call. If a
+    /// gateway has stored an object again since its report, the metadata that is read here then shows it as in use, and
+    /// it is kept.
+    async fn delete_retired(&self, members: &[FleetMember], progress: &KeeperProgress) -> Result<bool, MetaError> {
+        let Some((released, read)) = released_by_all(members) else { return Ok(false) };
+        let region = self.session.region().clone();
+        let query = StorageQuery { region: region.clone(), after: Revision(0) };
+        let mut retired = self.meta.storage(&query, Consistency::Linearizable).await?.retired;
+        retired.retain(|retired| retired.revision <= released && !read.contains(&retired.object));
+        let now = self.scrubber.clock.now();
+        retired.retain(|retired| !progress.may_have_url(now.since(retired.retired_at), self.url_expiry));
+        retired.truncate(DELETED_AT_ONCE);
+        let deleted = futures::stream::iter(retired).map(|retired| self.delete(retired, &progress.undeleted));
+        let objects = deleted.buffer_unordered(DELETIONS).filter_map(std::future::ready);
+        let objects: Vec<(Revision, ObjectKey)> = objects.collect().await;
+        if objects.is_empty() {
+            return Ok(false);
+        }
+        debug!(objects = objects.len(), "objects were deleted that nothing refers to");
+        self.meta.propose(Command::ForgetRetired { region, objects }).await?;
+        Ok(true)
+    }
+
+    /// Deletes an object that was scheduled for deletion, unless it has been stored again since. Returns the object if
+    /// it can be taken off the list of pending deletions.
+    async fn delete(&self, retired: Retired, undeleted: &LogLimit) -> Option<(Revision, ObjectKey)> {
+        let Retired { revision, object, is_live, .. } = retired;
+        if !is_live && let Err(error) = self.store.delete(&object).await {
+            if undeleted.allows() {
+                let error = &error as &dyn std::error::Error;
+                warn!(%object, error, "the object store does not delete objects: check its permissions; this is tried again");
+            }
+            return None;
+        }
+        Some((revision, object))
+    }
+}
+
+/// Combines the gateways' reports on which objects may be deleted. Returns a position in the raft log, and the objects
+/// that some gateway still reads. Any other object that was scheduled for deletion up to that position can be deleted.
+/// `None` if a gateway has not reported yet.
+fn released_by_all(members: &[FleetMember]) -> Option<(Revision, HashSet<ObjectKey>)> {
+    let reports: Vec<&Report> = members.iter().map(|member| member.report.as_ref()).collect::<Option<_>>()?;
+    let released = reports.iter().map(|report| report.released).min()?;
+    Some((released, reports.iter().flat_map(|report| report.read_objects.iter().copied()).collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn objects_outlive_the_urls_of_gateways_that_have_ended() {
+        const EXPIRY: Duration = Duration::from_secs(300);
+        let mut progress = KeeperProgress::default();
+        let sessions = |ids: &[u64]| ids.iter().map(|id| SessionId(*id)).collect::<BTreeSet<_>>();
+        progress.note_sessions(sessions(&[1, 2]));
+        let may_have = |progress: &KeeperProgress, seconds| progress.may_have_url(Duration::from_secs(seconds), EXPIRY);
+        assert_eq!([may_have(&progress, 10), may_have(&progress, 300)], [true, false], "this gateway has just begun");
+        tokio::time::advance(EXPIRY).await;
+        progress.note_sessions(sessions(&[1, 2, 3]));
+        assert!(!may_have(&progress, 10), "the running gateways report what is read by their URLs");
+        progress.note_sessions(sessions(&[1, 3]));
+        assert!(may_have(&progress, 10), "gateway 2 has ended");
+        assert!(!progress.may_have_url(Duration::ZERO, Duration::ZERO), "there are no such URLs");
+    }
+}

@@ -1,0 +1,261 @@
+//! Compares the object store with the metadata, in both directions, verifies stored bytes, and repairs what is damaged.
+//!
+//! One gateway of each region does this slowly in the background, and the management API does it on request.
+//! Unreferenced objects are only scheduled for deletion, so that no running upload or read of any gateway is disturbed.
+//! Damaged objects are fetched again.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{StreamExt as _, TryStreamExt as _};
+use roadstead_base::reference_clock::ReferenceClock;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::cache::object::{ObjectsQuery, ReferencedObject, SizedObject, StorageQuery};
+use roadstead_proto::configuration::registry::RegionId;
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::image::digest::{Digest, Verifier};
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::time::Timestamp;
+use roadstead_storage::blob::{BlobStore, ListedObject, ListingScope, PutPart};
+use roadstead_storage::error::StorageError;
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use super::bucket_owner::{BucketOwner, OwnerError};
+use roadstead_cache::warm_up::WarmUp;
+
+/// Number of listed objects that are looked up in the metadata in one request.
+const LISTED_AT_ONCE: usize = 1000;
+/// Pause after each batch of listed objects while the store is compared with the metadata. With a million entries, the
+/// comparison then takes seven minutes and a twelfth of a core.
+const LIST_PAUSE: Duration = Duration::from_millis(200);
+/// How long one call of `Scrubber::verify` checks stored objects before it returns its results.
+const VERIFY_FOR: Duration = Duration::from_secs(1);
+
+/// Compares the store of a region with the metadata.
+pub struct Scrubber {
+    pub meta: Arc<dyn MetaStore>,
+    pub store: Arc<dyn BlobStore>,
+    pub owner: BucketOwner,
+    pub clock: Arc<ReferenceClock>,
+    pub region: RegionId,
+    /// Objects and uploads that are younger than this are left alone, because they may belong to a download that is not
+    /// recorded yet.
+    pub unknown_after: Duration,
+    /// Fetches damaged objects again.
+    pub warm_up: Arc<WarmUp>,
+}
+
+/// What a comparison of the store with the metadata has found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ListedObjects {
+    /// All objects in the store.
+    pub objects: u64,
+    /// The number of stored objects that the metadata does not refer to.
+    pub unknown_objects: u64,
+    pub unknown_bytes: u64,
+    /// The size of the unreferenced objects that are kept, because they are recent and may belong to a running
+    /// download.
+    pub young_bytes: u64,
+}
+
+#[derive(Debug)]
+pub struct VerifiedObjects {
+    pub objects: u64,
+    pub bytes: u64,
+    /// Missing and damaged objects, and whether they were fetched again.
+    pub damaged: Vec<(ReferencedObject, bool)>,
+    /// The last error with which the object store failed to read an object, so that the object could not be verified.
+    pub unread: Option<StorageError>,
+    /// The digest after which the next call continues the verification. `None` if all objects are verified.
+    pub next: Option<Digest>,
+}
+
+impl Scrubber {
+    /// Finds the objects that the metadata does not refer to, which crashed gateways or lost metadata leave behind.
+    /// With `delete`, those that are at least `age` old are deleted, and old unfinished uploads are aborted. `report`
+    /// gets the running totals after each page.
+    ///
+    /// # Errors
+    /// If the metadata or the store is unavailable, or if the store belongs to another cluster.
+    pub async fn find_unknown(
+        &self,
+        age: Duration,
+        delete: bool,
+        report: impl Fn(ListedObjects) + Send + Sync,
+    ) -> Result<ListedObjects, ScrubError> {
+        if delete {
+            self.owner.check().await?;
+        }
+        // The ages of objects are measured with the store's clock, because their timestamps come from it. Reading that
+        // clock needs a write to the store; if that fails, this gateway's clock is used. If this gateway's clock is
+        // known to be wrong, the time is zero, so that no object counts as old.
+        let own = || self.clock.compare().map_or_else(|| self.clock.now(), Result::unwrap_or_default);
+        let now = self.store.time().await.ok().flatten().unwrap_or_else(own);
+        if delete {
+            self.abort_uploads(now).await;
+        }
+        let mut pages = self.store.list(ListingScope::All).try_ready_chunks(LISTED_AT_ONCE);
+        let mut found = ListedObjects::default();
+        let mut retired = None;
+        while let Some(page) = pages.next().await {
+            let page = page.map_err(|error| error.1)?;
+            found.objects += page.iter().filter(|listed| listed.part == PutPart::Object).count() as u64;
+            let unknown = self.unknown(&page, &mut retired).await?;
+            let old = now.before(age);
+            let young: HashSet<_> =
+                page.iter().filter(|listed| listed.modified > old).map(|listed| listed.key).collect();
+            let (young, objects): (Vec<_>, Vec<_>) =
+                unknown.into_iter().partition(|unknown| young.contains(&unknown.object));
+            let size = |objects: &[SizedObject]| objects.iter().map(|object| object.size).sum::<u64>();
+            found.unknown_objects += objects.len() as u64;
+            found.unknown_bytes += size(&objects);
+            found.young_bytes += size(&young);
+            if delete && !objects.is_empty() {
+                let region = self.region.clone();
+                self.meta.propose(Command::RetireObjects { region, objects }).await?;
+            }
+            report(found);
+            tokio::time::sleep(LIST_PAUSE).await;
+        }
+        if delete && found.unknown_objects > 0 {
+            info!(
+                objects = found.unknown_objects,
+                "the object store has objects that nothing refers to: they are deleted"
+            );
+        }
+        Ok(found)
+    }
+
+    async fn abort_uploads(&self, now: Timestamp) {
+        match self.store.abort_uploads(now.before(self.unknown_after)).await {
+            Ok(0) => {}
+            Ok(uploads) => info!(uploads, "unfinished uploads of stopped gateways were aborted"),
+            Err(error) => {
+                let error = &error as &dyn std::error::Error;
+                warn!(error, "unfinished uploads could not be aborted: the next comparison tries again");
+            }
+        }
+    }
+
+    /// The objects of `page` that the metadata does not refer to, each with the size of all its parts. Objects in
+    /// `retired` are left out, because they are already due for deletion. That set is loaded when it is first needed.
+    async fn unknown(
+        &self,
+        page: &[ListedObject],
+        retired: &mut Option<HashSet<ObjectKey>>,
+    ) -> Result<Vec<SizedObject>, MetaError> {
+        let mut sizes: BTreeMap<ObjectKey, u64> = BTreeMap::new();
+        for listed in page {
+            *sizes.entry(listed.key).or_default() += listed.size;
+        }
+        let keys = sizes.keys().copied().collect();
+        let mut unknown = self.meta.unknown_objects(&self.region, keys, Consistency::Linearizable).await?;
+        if !unknown.is_empty() {
+            let retired = match retired {
+                Some(retired) => retired,
+                None => retired.insert(self.retired().await?),
+            };
+            // Each unreferenced object is added to `retired`, the set of objects to skip. It is then reported only
+            // once, even if its parts are on several pages of the listing.
+            unknown.retain(|object| retired.insert(*object));
+        }
+        Ok(unknown.into_iter().map(|object| SizedObject { object, size: sizes[&object] }).collect())
+    }
+
+    async fn retired(&self) -> Result<HashSet<ObjectKey>, MetaError> {
+        let mut retired = HashSet::new();
+        let mut after = Revision(0);
+        loop {
+            let query = StorageQuery { region: self.region.clone(), after };
+            let page = self.meta.storage(&query, Consistency::Linearizable).await?.retired;
+            let Some(last) = page.last() else { return Ok(retired) };
+            after = last.revision;
+            retired.extend(page.iter().map(|retired| retired.object));
+        }
+    }
+
+    /// Verifies stored objects for about a second, beginning after the digest `after`, and repairs damaged ones. Reads
+    /// at most `bytes_per_second`.
+    ///
+    /// # Errors
+    /// If the metadata is unavailable.
+    pub async fn verify(&self, after: Option<Digest>, bytes_per_second: u64) -> Result<VerifiedObjects, MetaError> {
+        let end = Instant::now() + VERIFY_FOR;
+        let query = ObjectsQuery { region: self.region.clone(), after, with_last_use: false };
+        let page = self.meta.objects(&query, Consistency::Local).await?;
+        let mut verified = VerifiedObjects { objects: 0, bytes: 0, damaged: Vec::new(), unread: None, next: page.next };
+        for object in page.objects {
+            let digest = object.object.digest;
+            match self.is_intact(&object, bytes_per_second).await {
+                Ok(is_intact) => {
+                    verified.objects += 1;
+                    verified.bytes += object.stored.size;
+                    if !is_intact {
+                        let repaired = self.repair(&object).await;
+                        verified.damaged.push((object, repaired));
+                    }
+                }
+                Err(error) => verified.unread = Some(error),
+            }
+            if Instant::now() >= end {
+                verified.next = Some(digest);
+                break;
+            }
+        }
+        Ok(verified)
+    }
+
+    /// Fetches a damaged object again, which replaces it. Returns whether that succeeded. If not, the object stays in
+    /// the metadata, so that the next verification tries again.
+    async fn repair(&self, object: &ReferencedObject) -> bool {
+        let key = object.object;
+        let repaired = self.warm_up.repair(object).await;
+        if repaired {
+            warn!(object = %key, "a stored object was missing or damaged: it was fetched again");
+        } else {
+            warn!(
+                object = %key,
+                "a stored object is missing or damaged, and could not be fetched again: the next pull or verification tries it again"
+            );
+        }
+        repaired
+    }
+
+    /// Reads the object and compares its digest. An outage of the store is an error, because it says nothing about the
+    /// object.
+    async fn is_intact(&self, object: &ReferencedObject, bytes_per_second: u64) -> Result<bool, StorageError> {
+        match self.digest_matches(&object.object, object.stored.size, bytes_per_second).await {
+            Err(error) if error.is_miss() => Ok(false),
+            result => result,
+        }
+    }
+
+    async fn digest_matches(&self, key: &ObjectKey, size: u64, bytes_per_second: u64) -> Result<bool, StorageError> {
+        let began = Instant::now();
+        let mut read = 0;
+        let mut bytes = self.store.get_uncached(key, size, 0..size).await?;
+        let mut verifier = Verifier::new(key.digest);
+        while let Some(piece) = bytes.next().await {
+            let piece = piece?;
+            verifier.update(&piece);
+            read += piece.len();
+            tokio::time::sleep_until(began + Duration::from_secs_f64(read as f64 / bytes_per_second as f64)).await;
+        }
+        Ok(verifier.finish().is_ok())
+    }
+}
+
+/// Why the store could not be compared with the metadata.
+#[derive(Debug, thiserror::Error)]
+pub enum ScrubError {
+    #[error(transparent)]
+    Metadata(#[from] MetaError),
+    #[error("the object store could not be listed: {0}")]
+    Store(#[from] StorageError),
+    #[error(transparent)]
+    Owner(#[from] OwnerError),
+}

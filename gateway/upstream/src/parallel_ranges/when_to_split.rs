@@ -1,0 +1,322 @@
+//! Continues a slow download by parallel range requests.
+//!
+//! ```text
+//!   first response  ■■■■■■■■■■┄┄┄┄┄┄┄┄┄┄┄┄┄┄  closed once the next range delivers
+//!   probe               ■                      only if it is unknown whether ranges help
+//!   ranges                    ■■■■ ■■■■ ■■■■
+//! ```
+//!
+//! A download begins as one ordinary request. So a fast server and a small object get no further ones, and a server
+//! that refuses ranges delays nothing. The cost is that the bytes in flight are wasted when the first response is
+//! closed.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _};
+use roadstead_proto::limits;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::connections_per_host::Host;
+use super::plateau::{Plateau, Rounds};
+use super::probe::Probes;
+use roadstead_storage::ReadBudget;
+use roadstead_storage::read_ahead::{ByteStream, RangeRead, RangeSource, ReadAhead};
+
+/// The size of the largest range, in units. A unit is the size of the smallest range: 1 MiB outside of tests.
+const LARGEST_RANGE: u64 = 8;
+/// A download is not split into ranges if fewer units than this are left to read. A unit is the smallest range,
+/// normally 1 MiB.
+const SHORTEST_REST: u64 = 8;
+/// The memory limit for the parallel ranges of all downloads. The next constant is the limit for one host. Both count
+/// in units of the smallest range, normally 1 MiB.
+const RANGES_OF_THE_PROCESS: u64 = 128;
+const RANGES_OF_A_HOST: u64 = 64;
+
+/// Switching to ranges wastes the bytes in flight, and new connections need time to speed up. So a download switches
+/// only if its remaining time is long: either this many times the ramp-up time of its first connection, or
+/// [`LONG_WAIT`].
+const RAMPS_OF_THE_REST: u32 = 15;
+const LONG_WAIT: Duration = Duration::from_secs(4);
+/// No ranges are used if the clients of a download together already get this many units (MiB) a second. The gateway is
+/// then the bottleneck, and not the server that it downloads from.
+const SENT_UNITS_MAX: f64 = 1024.0;
+/// Most attempts to read one range. The additional request for a range that lags is not counted.
+const ATTEMPTS: usize = 3;
+/// A range request that fails after this long without data counts as a timeout, and is not repeated. A client would
+/// give up before several attempts had timed out.
+const SILENCE: Duration = Duration::from_secs(2);
+/// Small chunks from the network are copied into one buffer of up to this size, because each chunk would otherwise keep
+/// a whole network buffer in memory.
+const PIECE_BYTES: usize = 64 * 1024;
+/// Received bytes are passed on after this time even if they are fewer than `PIECE_BYTES`.
+const PIECE_TIME: Duration = Duration::from_millis(100);
+
+/// Splits slow downloads into parallel range requests, within a memory budget that all downloads share. If the budget
+/// is used up, a download does not wait, and uses a single connection.
+#[derive(Debug)]
+pub struct ParallelRanges {
+    unit: u64,
+    memory: ReadBudget,
+}
+
+impl ParallelRanges {
+    /// `unit` is the size of the smallest range, in bytes.
+    pub fn new(unit: u64) -> Self {
+        Self { unit, memory: ReadBudget::new(RANGES_OF_THE_PROCESS * unit) }
+    }
+
+    /// Wraps `body`, a response from `host` that delivers `range` of an object. The result yields the same bytes. If
+    /// more connections turn out to be faster, it fetches the rest from `source` with parallel range requests.
+    pub fn split<E: Send + 'static>(
+        &self,
+        body: ByteStream<E>,
+        range: Range<u64>,
+        host: &Arc<Host>,
+        source: Arc<dyn RangeSource<E>>,
+    ) -> ByteStream<E> {
+        if range.end.saturating_sub(range.start) < SHORTEST_REST * self.unit {
+            return host.counted(body);
+        }
+        let of_host = host.memory.get_or_init(|| ReadBudget::new(RANGES_OF_A_HOST * self.unit));
+        let body = SplitBody {
+            source,
+            host: Arc::clone(host),
+            unit: self.unit,
+            memory: [of_host.clone(), self.memory.clone()],
+            single: Some(Connection::new(body, host, self.unit)),
+            probes: Probes::new(&range, self.unit / 4),
+            ranges: None,
+            has_failed: false,
+            rest: range,
+        };
+        futures::stream::try_unfold(body, |mut body| async move { Ok(body.next().await?.map(|piece| (piece, body))) })
+            .boxed()
+    }
+}
+
+/// A single response that delivers the whole rest of the download. It is read at the pace of the reader.
+struct Connection<E> {
+    body: ByteStream<E>,
+    rounds: Rounds,
+}
+
+impl<E: 'static> Connection<E> {
+    fn new(body: ByteStream<E>, host: &Arc<Host>, unit: u64) -> Self {
+        Self { body: host.counted(body), rounds: Rounds::new(host, unit / 4) }
+    }
+}
+
+struct Ranges<E> {
+    ahead: ReadAhead<Result<Bytes, E>>,
+    /// The offset in the object of the next byte that the ranges deliver.
+    at: u64,
+    /// Size limit of the next range in bytes. It starts small, so that the host's speed is known soon. It then grows,
+    /// because larger ranges keep their connections busier.
+    largest: u64,
+    /// When the consumer of the download last had to wait for bytes.
+    awaited_at: Instant,
+}
+
+struct SplitBody<E> {
+    source: Arc<dyn RangeSource<E>>,
+    host: Arc<Host>,
+    unit: u64,
+    memory: [ReadBudget; 2],
+    single: Option<Connection<E>>,
+    probes: Probes,
+    ranges: Option<Ranges<E>>,
+    /// Set once ranges have failed, or were slower than the single connection. The rest is then read by one connection.
+    has_failed: bool,
+    /// The part of the object that was not yet returned to the reader.
+    rest: Range<u64>,
+}
+
+impl<E: Send + 'static> SplitBody<E> {
+    async fn next(&mut self) -> Result<Option<Bytes>, E> {
+        let host = Arc::clone(&self.host);
+        let asked_at = Instant::now();
+        loop {
+            let speed_up_ended = host.speed_up_ended.notified();
+            self.start_ranges();
+            let reached = self.ranges.as_mut().filter(|ranges| ranges.at <= self.rest.start);
+            let of_range = match (&mut self.single, reached) {
+                (None, None) if self.rest.is_empty() => return Ok(None),
+                (None, None) => {
+                    self.single = Some(Connection::new(self.source.open(self.rest.clone()).await?, &host, self.unit));
+                    continue;
+                }
+                (Some(single), None) => {
+                    return Ok(single.body.try_next().await?.inspect(|piece| self.advance(piece, asked_at)));
+                }
+                (Some(single), Some(ranges)) => tokio::select! {
+                    biased;
+                    piece = ranges.ahead.next_item() => piece.and_then(Result::ok),
+                    piece = single.body.try_next() => return Ok(piece?.inspect(|piece| self.advance(piece, asked_at))),
+                },
+                (None, Some(ranges)) => {
+                    if ranges.ahead.is_waiting() {
+                        ranges.awaited_at = Instant::now();
+                    }
+                    tokio::select! {
+                        biased;
+                        piece = ranges.ahead.next_item() => piece.transpose()?,
+                        () = speed_up_ended => continue,
+                    }
+                }
+            };
+            if let Some(piece) = self.take_from_range(of_range) {
+                return Ok(Some(piece));
+            }
+        }
+    }
+
+    /// Records a chunk that arrived on the download's original connection. If that connection has stopped speeding up,
+    /// decides whether to test more connections or to switch to parallel ranges.
+    fn advance(&mut self, piece: &Bytes, asked_at: Instant) {
+        self.rest.start += piece.len() as u64;
+        // The ranges are given up if the single connection has overtaken all of them. The server then takes so long to
+        // answer that ranges only make the download slower.
+        self.has_failed |= self.ranges.take_if(|ranges| ranges.ahead.end() <= Some(self.rest.start)).is_some();
+        let Some(single) = self.single.as_mut().filter(|_| self.ranges.is_none() && !self.has_failed) else { return };
+        let plateau = match self.probes.running.take_if(|(task, _)| task.is_finished()) {
+            Some((_, plateau)) => {
+                single.rounds.restart(&self.host);
+                Some(plateau)
+            }
+            None if self.probes.running.is_some() => None,
+            None => single.rounds.add(&self.host, piece.len() as u64, asked_at.elapsed()),
+        };
+        if let Some(plateau) = plateau {
+            self.consider_ranges(plateau);
+        }
+    }
+
+    fn consider_ranges(&mut self, plateau: Plateau) {
+        let bytes_in = |time: Duration| (plateau.speeds.own * time.as_secs_f64()) as u64;
+        let rest = self.rest.end.saturating_sub(self.rest.start);
+        let is_short =
+            rest < (SHORTEST_REST * self.unit).max(bytes_in(LONG_WAIT.min(RAMPS_OF_THE_REST * plateau.ramp)));
+        let sent_units = self.source.readers() as f64 * plateau.speeds.own / self.unit as f64;
+        if is_short || sent_units > SENT_UNITS_MAX || !self.source.allows_parallel() {
+            return;
+        }
+        if self.host.gains(plateau.speeds).is_none() {
+            self.probes.start(&self.host, &self.source, plateau, rest);
+        }
+        let (_, free) = self.host.useful_and_free();
+        if self.host.gains(plateau.speeds) == Some(true) && free > 1 {
+            // The original connection keeps delivering while the first range request speeds up, so that range starts
+            // correspondingly far ahead. Its offset is a multiple of `unit`, because objects in a bucket are read in
+            // whole blocks.
+            let lead = bytes_in(plateau.ramp).clamp(self.unit, LARGEST_RANGE * self.unit / 2);
+            let at = (self.rest.start + lead).next_multiple_of(self.unit);
+            let largest = bytes_in(2 * plateau.ramp);
+            self.ranges = Some(Ranges { ahead: ReadAhead::default(), at, largest, awaited_at: Instant::now() });
+        }
+    }
+
+    /// Handles a chunk of the earliest running range; `None` marks the end of that range. Returns the chunk without the
+    /// bytes that were already delivered.
+    fn take_from_range(&mut self, piece: Option<Bytes>) -> Option<Bytes> {
+        let ranges = self.ranges.as_mut()?;
+        if let Some(piece) = piece {
+            self.single = None;
+            let known = (self.rest.start - ranges.at).min(piece.len() as u64);
+            ranges.at += piece.len() as u64;
+            self.rest.start = self.rest.start.max(ranges.at);
+            return Some(piece.slice(known as usize..)).filter(|new| !new.is_empty());
+        }
+        if ranges.ahead.first().is_some_and(|first| first.end == ranges.at) {
+            ranges.ahead.pop();
+            ranges.largest += self.unit;
+        } else {
+            self.has_failed = !self.host.is_giving_way();
+            self.ranges = None;
+        }
+        None
+    }
+
+    /// Starts a range on each free connection, as far as the server and the memory budget allow. If no range is
+    /// running, one is started even without a free connection.
+    fn start_ranges(&mut self) {
+        let Some(Ranges { ahead, at, largest, awaited_at }) = &mut self.ranges else { return };
+        loop {
+            let (useful, free) = self.host.useful_and_free();
+            let is_wanted = match ahead.count() {
+                0 => useful > 0,
+                1 => free > 0,
+                _ => free > 0 && awaited_at.elapsed() < limits::SLOW_READER_AFTER,
+            };
+            let start = ahead.end().unwrap_or(*at);
+            if !is_wanted || start >= self.rest.end {
+                break;
+            }
+            // The running ranges share half of the memory budget for this host, and the other half is left for finished
+            // ranges that wait for the reader. Near the end of the object, ranges get smaller, so that they finish
+            // together.
+            let share = (RANGES_OF_A_HOST * self.unit / 2).min(self.rest.end - start) / useful as u64;
+            let bytes = (share.min(*largest) / self.unit).clamp(1, LARGEST_RANGE) * self.unit;
+            let memory: Option<Vec<_>> = self.memory.iter().map(|budget| budget.try_take(bytes)).collect();
+            let Some(memory) = memory.filter(|_| self.source.allows_parallel()) else { break };
+            let Some(speed_up) = self.host.speed_up() else { break };
+            let range = start..self.rest.end.min(start + bytes);
+            let host = Arc::clone(&self.host);
+            let source = Arc::clone(&self.source);
+            ahead.push(range.clone(), memory, |read, pieces| {
+                Box::pin(async move {
+                    speed_up.run(read_range(&host, source, range, read, pieces)).await;
+                })
+            });
+        }
+        self.ranges.take_if(|ranges| ranges.ahead.first().is_none());
+    }
+}
+
+/// Reads a range, and sends its bytes to `pieces`. After a failure the range just ends early: the caller then requests
+/// the whole rest, and reports the error of that request. Only a timeout is sent to `pieces`, because another request
+/// could make the client wait for a second timeout.
+async fn read_range<E: Send>(
+    host: &Host,
+    source: Arc<dyn RangeSource<E>>,
+    mut rest: Range<u64>,
+    read: Arc<RangeRead>,
+    pieces: mpsc::UnboundedSender<Result<Bytes, E>>,
+) {
+    let bytes = rest.end - rest.start;
+    let mark = host.mark();
+    let mut first_byte_at = None;
+    let mut unsent = Vec::new();
+    let mut sent_at: Option<Instant> = None;
+    for _ in 0..ATTEMPTS {
+        let mut active_at = Instant::now();
+        let mut take = |piece: Bytes| {
+            active_at = Instant::now();
+            first_byte_at.get_or_insert(active_at);
+            host.count(piece.len());
+            unsent.extend_from_slice(&piece);
+            if unsent.len() >= PIECE_BYTES || sent_at.is_none_or(|at| active_at - at >= PIECE_TIME) {
+                sent_at = Some(active_at);
+                drop(pieces.send(Ok(std::mem::take(&mut unsent).into_boxed_slice().into())));
+            }
+        };
+        if let Err(error) = read.run(&*source, &mut rest, &mut take).await
+            && active_at.elapsed() >= SILENCE
+        {
+            drop(pieces.send(Err(error)));
+            return;
+        }
+        if rest.is_empty() || !source.allows_parallel() {
+            break;
+        }
+        tokio::time::sleep(limits::RESUME_BACKOFF).await;
+    }
+    if let Some(since) = first_byte_at {
+        host.record_speed_since(mark);
+        read.end(bytes, since);
+        drop(pieces.send(Ok(unsent.into())));
+    }
+}

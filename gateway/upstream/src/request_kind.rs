@@ -1,0 +1,54 @@
+//! The kinds of request that are sent to an upstream, and why each is sent.
+
+/// What a request asks an upstream for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RequestKind {
+    ManifestGet,
+    ManifestHead,
+    /// The download of a blob, from its start or from an offset.
+    BlobGet,
+    BlobHead,
+    /// A GET for the first byte of a blob, to find out whether the blob exists.
+    BlobProbe,
+    BlobRange,
+    TagsList,
+    Referrers,
+}
+
+/// Why a request is sent. This decides which of its faults count for the circuit breaker.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// A request that a pull cannot do without. Its failures count towards opening the circuit breaker.
+    Pull,
+    /// A request for a list or a signature. Only a 429 of the registry itself counts for the circuit breaker, because
+    /// registries that serve images correctly often fail these requests.
+    Optional,
+    /// A request that only saves work, and that docker and containerd do not send. No fault counts for the circuit
+    /// breaker, and the caller falls back to a standard request.
+    Probe,
+}
+
+impl RequestKind {
+    /// Label in metrics.
+    pub(crate) fn label(self) -> &'static str {
+        match self {
+            Self::ManifestGet => "manifest_get",
+            Self::ManifestHead => "manifest_head",
+            Self::BlobGet => "blob_get",
+            Self::BlobHead => "blob_head",
+            Self::BlobProbe => "blob_probe",
+            Self::BlobRange => "blob_range",
+            Self::TagsList => "tags_list",
+            Self::Referrers => "referrers",
+        }
+    }
+
+    /// The purpose that a request of this kind usually has.
+    pub(crate) fn purpose(self) -> Purpose {
+        match self {
+            Self::ManifestGet | Self::ManifestHead | Self::BlobGet => Purpose::Pull,
+            Self::TagsList | Self::Referrers => Purpose::Optional,
+            Self::BlobHead | Self::BlobProbe | Self::BlobRange => Purpose::Probe,
+        }
+    }
+}

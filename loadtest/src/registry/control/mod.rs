@@ -1,6 +1,0 @@
-//! Changes to a running upstream.
-
-pub(crate) mod apply;
-pub(crate) mod change;
-pub(crate) mod http_api;
-mod methods;

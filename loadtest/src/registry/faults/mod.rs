@@ -1,8 +1,0 @@
-//! Faults on demand: which requests they affect, and how they distort an answer.
-
-pub(crate) mod distort;
-pub(crate) mod expiry;
-pub(crate) mod fault;
-pub(crate) mod pace;
-pub(crate) mod plan;
-pub(crate) mod wire;

@@ -1,0 +1,162 @@
+//! Which content belongs to which images of a repository: from tags and indexes down to layers.
+
+use std::collections::{HashMap, HashSet};
+
+use roadstead_proto::cache::entry::TagEntry;
+use roadstead_proto::cache::tag_history::TagHistory;
+use roadstead_proto::configuration::registry::{Link, Registry, UpstreamId};
+use roadstead_proto::configuration::rule::ImageRules;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
+use roadstead_proto::metadata::row::Children;
+use roadstead_proto::time::Timestamp;
+use roadstead_proto::wire::Record;
+
+use crate::rows::{InvalidKey, pages};
+use crate::table::{self, Table};
+use crate::{ApplyError, Context, read};
+
+/// The most tags that are read from one repository to find out which content belongs to which image.
+const TAGS_MAX: usize = 10_000;
+/// The most digests that are read from the manifests of one repository, to delete an image or to find the images that
+/// are protected from eviction.
+pub(crate) const CONTENT_MAX: usize = 500_000;
+/// Most blobs and manifests that are deleted together with an image. The rest stays until it is evicted.
+const DELETED_MAX: usize = 1000;
+/// The number of manifests that are read in one table scan. Each references at most a few thousand digests.
+const MANIFESTS_AT_ONCE: usize = 100;
+
+/// The rules that may protect images of a repository from removal: those that pin a tag to a digest, and those that
+/// hold back new digests (cooldowns). Returns one set of rules for each virtual registry that uses the upstream and has
+/// such rules.
+pub(crate) fn keeping_rules(
+    registries: &[Registry],
+    links: &[Link],
+    upstream: UpstreamId,
+    repository: &RepositoryName,
+    now: Timestamp,
+) -> Vec<ImageRules> {
+    let word = repository.as_str().strip_prefix("library/").and_then(|word| word.parse().ok());
+    let of_registry = |registry: &Registry| {
+        let names = [repository].into_iter().chain(word.as_ref().filter(|_| registry.official_images));
+        let rules = names.fold(ImageRules::of_all_clients(&registry.rules, now), ImageRules::with_name);
+        let is_link = |link: &Link| (link.registry, link.upstream) == (registry.id, upstream);
+        (rules.may_keep_digests() && links.iter().any(is_link)).then_some(rules)
+    };
+    registries.iter().filter_map(of_registry).collect()
+}
+
+/// The tags and manifests of one repository.
+pub(crate) struct RepositoryImages {
+    tags: Vec<(Tag, Digest)>,
+    /// The histories of the tags that have pointed to more than one digest.
+    pub(crate) histories: Vec<(Tag, TagHistory)>,
+    /// The digests that each manifest references: its layers and configuration, or the manifests of an index.
+    manifests: HashMap<Digest, Vec<Digest>>,
+    /// The number of tags and digests that were read.
+    pub(crate) examined: usize,
+    /// Whether the repository has more tags or digests than one raft command may read, so that only some of them were
+    /// loaded.
+    pub(crate) is_cut: bool,
+}
+
+impl RepositoryImages {
+    /// Loads the tags and manifests of a repository. Stops reading manifests once more than `content_max` tags and
+    /// digests were read.
+    pub(crate) fn load(
+        context: &Context<'_>,
+        upstream: UpstreamId,
+        repository: &RepositoryName,
+        content_max: usize,
+    ) -> Result<Self, ApplyError> {
+        let prefix = table::repository_prefix(upstream, repository);
+        let epoch = read::upstream(context.rows, upstream)?.map(|upstream| upstream.epoch);
+        let mut images =
+            Self { tags: Vec::new(), histories: Vec::new(), manifests: HashMap::new(), examined: 0, is_cut: false };
+        let rows = context.rows.scan(Table::Tags, &prefix, None, TAGS_MAX)?;
+        images.examined = rows.len();
+        for (key, value) in &rows {
+            let entry = table::entry_of_tag_key(key).ok_or(InvalidKey(Table::Tags))?;
+            let row = TagEntry::decode(value)?;
+            // Tags from before the upstream's cache was last cleared are skipped. Their rows still exist, but their
+            // content is gone.
+            if let Reference::Tag(tag) = entry.reference
+                && Some(row.upstream_epoch) == epoch
+            {
+                if row.history.len() > 1 {
+                    images.histories.push((tag.clone(), row.history));
+                }
+                images.tags.push((tag, row.digest));
+            }
+        }
+        if rows.len() == TAGS_MAX {
+            return Ok(Self { is_cut: true, ..images });
+        }
+        for page in pages(context.rows, Table::Children, &prefix, None, MANIFESTS_AT_ONCE) {
+            let rows = page?;
+            for (key, value) in &rows {
+                let entry = table::entry_of_content_key(key).ok_or(InvalidKey(Table::Children))?;
+                let Reference::Digest(digest) = entry.reference else { continue };
+                let Children(children) = Children::decode(value)?;
+                images.examined += 1 + children.len();
+                images.manifests.insert(digest, children);
+            }
+            if rows.len() == MANIFESTS_AT_ONCE && images.examined > content_max {
+                return Ok(Self { is_cut: true, ..images });
+            }
+        }
+        Ok(images)
+    }
+
+    /// All digests that make up the selected images and their signatures. An image is selected if `selects` accepts its
+    /// tag, or if its digest is in `manifests`.
+    pub(crate) fn content_of_images(&self, selects: impl Fn(&Tag) -> bool, manifests: &[Digest]) -> HashSet<Digest> {
+        let of = |selects: &dyn Fn(&Tag) -> bool| {
+            self.content(self.tags.iter().filter(|(tag, _)| selects(tag)).map(|(_, digest)| *digest), None)
+        };
+        let images = &of(&selects) | &self.content(manifests.iter().copied(), None);
+        &images | &of(&|tag| tag.subject().is_some_and(|subject| images.contains(&subject)))
+    }
+
+    /// `digests`, and everything that they reference, directly or indirectly. The references of the manifest `deleted`
+    /// are not followed.
+    fn content(&self, digests: impl Iterator<Item = Digest>, deleted: Option<&Digest>) -> HashSet<Digest> {
+        let mut pending: Vec<Digest> = digests.collect();
+        let mut content = HashSet::new();
+        while let Some(digest) = pending.pop() {
+            if content.insert(digest) && Some(&digest) != deleted {
+                pending.extend(self.manifests.get(&digest).into_iter().flatten());
+            }
+        }
+        content
+    }
+
+    /// The digests that belong to the tag or manifest `image`, and to no other image of the repository. For a tag, its
+    /// manifest is among them.
+    pub(crate) fn content_only_of(&self, image: &Reference) -> Vec<Digest> {
+        let is_image = |(tag, digest): &&(Tag, Digest)| match image {
+            Reference::Tag(image) => tag == image,
+            Reference::Digest(image) => digest == image,
+        };
+        let deleted = match image {
+            Reference::Tag(_) => self.tags.iter().find(is_image).map(|(_, digest)| *digest),
+            Reference::Digest(digest) => Some(*digest),
+        };
+        let content = self.content(deleted.into_iter(), None);
+        let tagged = self.tags.iter().filter(|tag| !is_image(tag)).map(|(_, digest)| digest);
+        let untagged = self.manifests.keys().filter(|manifest| !content.contains(manifest));
+        // Another index may reference the manifest that is being deleted. That does not keep the manifest's layers,
+        // which are useless without it.
+        let others = self.content(tagged.chain(untagged).copied(), image.digest());
+        let mut own: Vec<Digest> = content.difference(&others).copied().collect();
+        // Layers come first, so that a manifest is deleted only if all its layers are, even if the list is truncated.
+        own.sort_unstable_by_key(|digest| (self.manifests.contains_key(digest), *digest));
+        own.truncate(DELETED_MAX);
+        own
+    }
+
+    /// Removes a deleted manifest from this in-memory view, so that it no longer counts as a user of its layers.
+    pub(crate) fn forget(&mut self, manifest: &Digest) {
+        self.manifests.remove(manifest);
+    }
+}

@@ -1,0 +1,84 @@
+//! Removes unused cache entries of a group that exceeds its quota of entries.
+//!
+//! The quota bounds the size of the metadata. Unlike eviction from the object store, it also removes tags and protected
+//! images.
+
+use roadstead_proto::cache::entry::EntryRef;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::outcome::{Changed, Outcome};
+use roadstead_proto::metadata::row::Indexed;
+use roadstead_proto::time::Timestamp;
+use roadstead_proto::wire::Record;
+
+use super::{entries, entry_index, last_used};
+use crate::configuration::links;
+use crate::rows::InvalidKey;
+use crate::table::{self, Table};
+use crate::{ApplyError, Context, read};
+
+/// Removes the cache entries of an upstream that count towards the quota of `group` and were last used before
+/// `unused_since`. One call does a limited part of the work, and continues after the index key `after`.
+pub(crate) fn drop_unused(
+    context: &mut Context<'_>,
+    group: GroupId,
+    upstream: UpstreamId,
+    unused_since: Timestamp,
+    after: Option<&[u8]>,
+) -> Result<Outcome, ApplyError> {
+    let Some(upstream) = read::upstream(context.rows, upstream)? else {
+        return Ok(Outcome::UnusedDropped { next: None });
+    };
+    let prefix = table::indexed_prefix(upstream.id, upstream.epoch);
+    // The index is sorted newest first. Entries that were created after `unused_since` are skipped, because they cannot
+    // have been unused for long enough. If the upstream's cache was cleared since the previous call, `after` is
+    // outdated, and the scan restarts.
+    let oldest = table::indexed_since(upstream.id, upstream.epoch, unused_since);
+    let after = after.unwrap_or_default().max(oldest.as_slice());
+    let rows = context.rows.scan(Table::Indexed, &prefix, Some(after), limits::REMOVAL_STEP)?;
+    let links = links::all(context)?;
+    let mut last_removed = None;
+    let mut next = None;
+    let mut examined = 0;
+    for (key, value) in rows {
+        let (entry, created_at) = table::parse_indexed_key(&key).ok_or(InvalidKey(Table::Indexed))?;
+        let row = Indexed::decode(&value)?;
+        examined += 1;
+        if row.other_group.unwrap_or(upstream.group) == group
+            && last_used::at(context, &entry, created_at)? < unused_since
+            && !pass_to_other_group(context, group, &upstream, &entry, created_at, row)?
+        {
+            // Removing a manifest also examines the entries that it references, which can be thousands. They count
+            // towards the work limit.
+            examined += entries::remove(context, &entry, &links)?;
+            last_removed = Some(entry);
+        }
+        if examined >= limits::REMOVAL_STEP {
+            next = Some(key);
+            break;
+        }
+    }
+    // Only the last removed entry is announced. That is enough, because a gateway clears its whole metadata cache on
+    // any such announcement.
+    if let Some(entry) = last_removed {
+        context.changed(Changed::Purged(entry));
+    }
+    Ok(Outcome::UnusedDropped { next })
+}
+
+/// Moves a cache entry from the quota of `group` to that of another group (tenant) that has used it. This keeps one
+/// group's quota from removing an entry that others need. Returns `false` if no other group has used it.
+fn pass_to_other_group(
+    context: &mut Context<'_>,
+    group: GroupId,
+    upstream: &Upstream,
+    entry: &EntryRef,
+    created_at: Timestamp,
+    row: Indexed,
+) -> Result<bool, ApplyError> {
+    let Some(other) = last_used::remove_group(context, entry, group)? else { return Ok(false) };
+    let other_group = entry_index::other_group(upstream, other);
+    entry_index::replace(context, entry, Indexed { other_group, ..row }, upstream.epoch, created_at)?;
+    Ok(true)
+}

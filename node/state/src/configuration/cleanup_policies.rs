@@ -1,0 +1,118 @@
+//! Cleanup policies: their settings, their schedule and the result of the last run. [`crate::stored::eviction_and_protection`] applies the age limit.
+
+use roadstead_proto::cache::object::Evicted;
+use roadstead_proto::configuration::cleanup_policy::{CleanupPolicy, CleanupRun, CleanupSettings};
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::metadata::command::UpdateCleanupPolicy;
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::time::Timestamp;
+
+use super::size_limit;
+use crate::rows::{load, store};
+use crate::table::{Table, id_key};
+use crate::{ApplyError, Context};
+
+fn policy(context: &Context<'_>, group: GroupId) -> Result<CleanupPolicy, ApplyError> {
+    let policy: Option<CleanupPolicy> = load(context.rows, Table::CleanupPolicies, &id_key(group.0))?;
+    Ok(policy.ok_or(Refusal::NoCleanupPolicy(group))?)
+}
+
+fn store_policy(context: &mut Context<'_>, policy: &CleanupPolicy) -> Result<Outcome, ApplyError> {
+    store(context.rows, Table::CleanupPolicies, &id_key(policy.group.0), policy)?;
+    context.configuration_changed();
+    Ok(Outcome::Done)
+}
+
+/// When the next cleanup is due: one interval (the policy's cadence) from now. `None` if the policy is disabled.
+fn next_run(settings: &CleanupSettings, now: Timestamp) -> Option<Timestamp> {
+    settings.enabled.then(|| now.after(settings.cadence.duration()))
+}
+
+pub(crate) fn create(
+    context: &mut Context<'_>,
+    group: GroupId,
+    settings: CleanupSettings,
+) -> Result<Outcome, ApplyError> {
+    context.check_group(group)?;
+    if context.rows.get(Table::CleanupPolicies, &id_key(group.0))?.is_some() {
+        return Err(Refusal::HasCleanupPolicy(group).into());
+    }
+    let now = context.counters.now;
+    let policy = CleanupPolicy {
+        group,
+        settings,
+        next_run_at: next_run(&settings, now),
+        last_run: None,
+        created_at: now,
+        updated_at: now,
+    };
+    size_limit::check(context, None, None, &policy)?;
+    store_policy(context, &policy)
+}
+
+pub(crate) fn update(context: &mut Context<'_>, update: &UpdateCleanupPolicy) -> Result<Outcome, ApplyError> {
+    let mut policy = policy(context, update.group)?;
+    let before = policy.settings;
+    let settings = CleanupSettings {
+        enabled: update.enabled.unwrap_or(before.enabled),
+        keep: update.keep.unwrap_or(before.keep),
+        cadence: update.cadence.unwrap_or(before.cadence),
+        notify_on_success: update.notify_on_success.unwrap_or(before.notify_on_success),
+        notify_on_failure: update.notify_on_failure.unwrap_or(before.notify_on_failure),
+    };
+    if settings == before {
+        return Ok(Outcome::Done);
+    }
+    let now = context.counters.now;
+    if (settings.enabled, settings.cadence) != (before.enabled, before.cadence) {
+        policy.next_run_at = next_run(&settings, now);
+    }
+    policy.settings = settings;
+    policy.updated_at = now;
+    store_policy(context, &policy)
+}
+
+pub(crate) fn delete(context: &mut Context<'_>, group: GroupId) -> Result<Outcome, ApplyError> {
+    policy(context, group)?;
+    context.rows.delete(Table::CleanupPolicies, &id_key(group.0))?;
+    context.configuration_changed();
+    Ok(Outcome::Done)
+}
+
+/// Starts a new run of a group's cleanup policy if one is due. Returns the cut-off time of the latest run: objects that
+/// were last used before it are evicted. Returns `None` if nothing is to be evicted.
+///
+/// A run is never marked as finished. Each region evicts on its own, and repeating the eviction just finds nothing
+/// left.
+pub(crate) fn begin_run_if_due(
+    context: &mut Context<'_>,
+    group: GroupId,
+    now: Timestamp,
+) -> Result<Option<Timestamp>, ApplyError> {
+    let mut policy = policy(context, group)?;
+    let Some(unused_since) = policy.unused_since(now) else { return Ok(None) };
+    if policy.is_due(now) {
+        policy.last_run = Some(CleanupRun { at: now, unused_since, deleted_objects: 0, deleted_bytes: 0 });
+        policy.next_run_at = next_run(&policy.settings, now);
+        store_policy(context, &policy)?;
+    }
+    // The earlier of the two cut-off times applies. So raising the policy's age limit takes effect at once, and
+    // lowering it only with the next run.
+    Ok(policy.last_run.map(|run| run.unused_since.min(unused_since)))
+}
+
+/// Adds a batch of evicted objects to the totals of the group's latest cleanup run.
+pub(crate) fn count_evicted(context: &mut Context<'_>, group: GroupId, evicted: Evicted) -> Result<(), ApplyError> {
+    let mut policy = policy(context, group)?;
+    if let Some(run) = &mut policy.last_run
+        && evicted.objects > 0
+    {
+        run.deleted_objects += evicted.objects;
+        run.deleted_bytes += evicted.bytes;
+        // Gateways are not notified of the new totals, because each of them would reload the whole configuration after
+        // every batch of evictions.
+        store(context.rows, Table::CleanupPolicies, &id_key(group.0), &policy)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,376 @@
+//! Eviction: which images are deleted when the store of a region is too full or they exceed an age limit, and which are protected.
+//!
+//! Objects are selected in the order of their last use, while the raft command is applied. A use of a manifest counts
+//! as a use of its layers too, so the manifest comes first in that order. Evicting it also removes the content that no
+//! other image of its repository references.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+use roadstead_proto::cache::entry::EntryRef;
+use roadstead_proto::cache::object::{EvictObjects, Evicted, EvictionPosition, ProtectedImages, StoredObject};
+use roadstead_proto::configuration::registry::{Group, GroupId, Link, RegionId, Registry, UpstreamId};
+use roadstead_proto::configuration::rule::ImageRules;
+use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
+use roadstead_proto::metadata::outcome::{Changed, Outcome};
+use roadstead_proto::time::Timestamp;
+
+use super::eviction_order::{EvictionOrder, Goal};
+use super::{objects, references};
+use crate::cache::content_of_images::{self, RepositoryImages};
+use crate::cache::{entries, last_used};
+use crate::configuration::{cleanup_policies, links};
+use crate::rows::load_all;
+use crate::table::{Table, id_key};
+use crate::{ApplyError, Context, read};
+
+/// The most cache entries and stored objects that one raft command of an eviction examines or removes. The limit lets
+/// other commands be applied in between.
+const EVICTION_STEP: usize = 1000;
+/// One raft command of an eviction ends once it has this many removed cache entries to report to the gateways. This
+/// keeps each change event small, because nodes keep thousands of them in memory.
+const ANNOUNCED_MAX: usize = 50;
+/// Most digests that are read from a repository's manifests to find the layers that can be evicted together with an
+/// image. In a larger repository, each layer is evicted separately, by its own last use.
+const CONTENT_MAX: usize = 50_000;
+
+/// Evicts the least recently used objects of a region until the remaining ones take at most `eviction.live_bytes`.
+/// Evicting a manifest also removes the content that only this image references. One command does a limited part of the
+/// work, and its outcome says whether more is left.
+pub(crate) fn evict(context: &mut Context<'_>, eviction: &EvictObjects) -> Result<Outcome, ApplyError> {
+    let EvictObjects { region, protected, forget_protected, .. } = eviction;
+    if *forget_protected {
+        let is_complete = objects::forget_protected(context, region, EVICTION_STEP)? < EVICTION_STEP;
+        return Ok(Outcome::Evicted(Evicted { is_complete, ..Evicted::default() }));
+    }
+    let order = EvictionOrder::for_space(context, eviction, EVICTION_STEP)?;
+    let (evicted, last_used) = evict_in_order(context, order, protected)?;
+    if let Some(last_used) = last_used {
+        objects::record_evicted(context, region, last_used)?;
+    }
+    Ok(Outcome::Evicted(evicted))
+}
+
+/// Evicts the objects of a group that exceed the age limit of its cleanup policy. Each command does a limited part of the work.
+pub(crate) fn evict_unused(
+    context: &mut Context<'_>,
+    region: &RegionId,
+    group: GroupId,
+    protected: &[ProtectedImages],
+    confirmed: Timestamp,
+) -> Result<Outcome, ApplyError> {
+    let now = confirmed.min(context.counters.now);
+    let Some(unused_since) = cleanup_policies::begin_run_if_due(context, group, now)? else {
+        return Ok(Outcome::Evicted(Evicted { is_complete: true, ..Evicted::default() }));
+    };
+    let order = EvictionOrder::for_age(context, region, group, unused_since, now, EVICTION_STEP)?;
+    let (evicted, _) = evict_in_order(context, order, protected)?;
+    cleanup_policies::count_evicted(context, group, evicted)?;
+    Ok(Outcome::Evicted(evicted))
+}
+
+/// Evicts one batch of objects in the given order. Returns what was evicted, and when the last evicted object was last
+/// used. That time ignores prefetched objects that no client has read.
+fn evict_in_order(
+    context: &mut Context<'_>,
+    mut order: EvictionOrder,
+    protected: &[ProtectedImages],
+) -> Result<(Evicted, Option<Timestamp>), ApplyError> {
+    let links = links::all(context)?;
+    let before = objects::usage(context, &order.region)?;
+    let groups: Vec<Group> = load_all(context.rows, Table::Groups, &[])?;
+    let upstreams: Vec<Upstream> = load_all(context.rows, Table::Upstreams, &[])?;
+    let patterns_at = |upstream: &Upstream| {
+        let group = groups.iter().find(|group| group.id == upstream.group);
+        protected.iter().filter_map(|pattern| Some((upstream.id, pattern.at(group?, upstream)?))).collect::<Vec<_>>()
+    };
+    let protected: Vec<_> = upstreams.iter().flat_map(patterns_at).collect();
+    let mut registries: Vec<Registry> = load_all(context.rows, Table::Registries, &[])?;
+    registries.retain(|registry| !registry.rules.is_empty());
+    let mut step = Step {
+        protected: &protected,
+        registries: &registries,
+        links: &links,
+        repositories: HashMap::new(),
+        read: 0,
+        work: 0,
+        has_moved: false,
+        evicted: None,
+        removed: Vec::new(),
+    };
+    let is_complete = step.run(context, &mut order)?;
+    if !step.removed.is_empty() {
+        context.changed(Changed::Evicted(step.removed));
+    }
+    let after = objects::usage(context, &order.region)?;
+    let objects = before.live_objects.saturating_sub(after.live_objects);
+    let bytes = before.live_bytes.saturating_sub(after.live_bytes);
+    Ok((Evicted { objects, bytes, is_complete }, step.evicted))
+}
+
+/// Finds another group (tenant) that has used the object, and whose share of the store or age limit would let it stay.
+fn other_user(
+    context: &Context<'_>,
+    order: &EvictionOrder,
+    object: &StoredObject,
+    references: &[EntryRef],
+) -> Result<Option<GroupId>, ApplyError> {
+    let mut groups = BTreeSet::new();
+    for entry in references {
+        groups.extend(last_used::groups(context, entry)?);
+    }
+    for group in groups {
+        let exists = || context.rows.get(Table::Groups, &id_key(group.0));
+        if group != object.group && exists()?.is_some() && order.would_keep(context, group, object)? {
+            return Ok(Some(group));
+        }
+    }
+    Ok(None)
+}
+
+/// The state of one raft command of an eviction, which removes a limited batch of objects.
+struct Step<'a> {
+    /// The patterns of images that are never evicted, each with an upstream to which it applies.
+    protected: &'a [(UpstreamId, ProtectedImages)],
+    /// The virtual registries that have rules. A rule that pins a tag to a digest, or holds back newer digests, also
+    /// protects images from eviction.
+    registries: &'a [Registry],
+    links: &'a [Link],
+    /// The tags and manifests of each repository that this batch of the eviction has loaded so far.
+    repositories: HashMap<(UpstreamId, RepositoryName), Repository>,
+    /// The number of tags and digests that were read to load `repositories`.
+    read: usize,
+    /// The number of entries and objects that were examined or removed.
+    work: usize,
+    /// Whether this batch has moved objects in the eviction order, by marking them as protected or by assigning them to
+    /// another group's share of the store. If so, another batch may find more to evict.
+    has_moved: bool,
+    /// When the most recently evicted object was last used. Prefetched objects that no client has read are ignored.
+    evicted: Option<Timestamp>,
+    /// The removed cache entries whose object stays stored, because another image uses it. These are reported to the
+    /// gateways explicitly. Gateways learn of the other removed entries from the list of objects to delete.
+    removed: Vec<EntryRef>,
+}
+
+struct Repository {
+    images: RepositoryImages,
+    /// The digests that belong to images that are protected from eviction. This includes the same repository at the
+    /// other upstreams of the same virtual registries, because a virtual registry may serve a layer from any of its
+    /// upstreams.
+    protected: HashSet<Digest>,
+    /// Whether the whole repository is protected from eviction, because it has too many tags or manifests to find out
+    /// which content the protected images use.
+    is_protected: bool,
+}
+
+impl<'a> Step<'a> {
+    /// Evicts objects until the goal of the eviction is reached, or the work limit of one raft command. Returns whether
+    /// the eviction is complete.
+    fn run(&mut self, context: &mut Context<'_>, order: &mut EvictionOrder) -> Result<bool, ApplyError> {
+        let live_bytes = match order.goal {
+            Goal::Space { live_bytes, .. } => live_bytes,
+            Goal::Age { .. } => 0,
+        };
+        while objects::usage(context, &order.region)?.live_bytes > live_bytes {
+            if self.work >= EVICTION_STEP || self.removed.len() >= ANNOUNCED_MAX || order.is_over() {
+                return Ok(false);
+            }
+            let Some((position, digest)) = order.next(context)? else { return Ok(!self.has_moved) };
+            if !self.evict(context, order, position, &digest)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Evicts one object. An object of a protected image is only marked as protected. An object that another group has
+    /// used and would keep is assigned to that group. Returns `false` if the work limit of this raft command is
+    /// reached, so that the next command has to continue with the object.
+    fn evict(
+        &mut self,
+        context: &mut Context<'_>,
+        order: &EvictionOrder,
+        position: EvictionPosition,
+        digest: &Digest,
+    ) -> Result<bool, ApplyError> {
+        let region = &order.region;
+        // The object may already have been removed together with the manifest that references it.
+        let Some(object) = objects::stored(context, region, digest)? else { return Ok(true) };
+        let references = references::of_digest(context.rows, digest, EVICTION_STEP)?;
+        if self.read >= CONTENT_MAX && !references.iter().all(|entry| self.has_loaded(entry)) {
+            return Ok(false);
+        }
+        self.work += 1 + references.len();
+        if !position.is_protected() && self.is_protected(context, digest, &references)? {
+            self.has_moved = true;
+            objects::protect(context, region, digest, object)?;
+            return Ok(true);
+        }
+        if let Some(group) = other_user(context, order, &object, &references)? {
+            self.has_moved = true;
+            objects::change_group(context, region, digest, object, group)?;
+            return Ok(true);
+        }
+        let is_last_copy = read::locations(context.rows, digest)?.len() == 1;
+        // The last stored copy is kept if the image was used recently in any region. Clients in another region may only
+        // check the tag, because they already have the layers, so their region stores no copy.
+        if is_last_copy
+            && let Goal::Age { unused_since, .. } = order.goal
+            && let used = last_used::recorded_anywhere(context, &references)?
+            && used >= unused_since
+        {
+            self.has_moved = true;
+            objects::record_use(context, region, digest, used)?;
+            return Ok(true);
+        }
+        if is_last_copy && !self.remove_images(context, &references)? {
+            // The work limit was reached before all cache entries of the object were removed. The object keeps its
+            // position in the eviction order, so that the next command continues with it.
+            return Ok(false);
+        }
+        if let Some(live) = read::location(context.rows, digest, region)? {
+            objects::retire_live(context, region, &live)?;
+        }
+        if !object.is_unread {
+            self.evicted = position.last_used().or(self.evicted);
+        }
+        Ok(true)
+    }
+
+    /// The configured patterns that protect images of this repository from eviction.
+    fn patterns(&self, upstream: UpstreamId, repository: &RepositoryName) -> Vec<&'a ProtectedImages> {
+        let of_upstream = self.protected.iter().filter(|(id, _)| *id == upstream);
+        of_upstream.map(|(_, pattern)| pattern).filter(|pattern| pattern.includes(repository)).collect()
+    }
+
+    fn rules(&self, upstream: UpstreamId, repository: &RepositoryName, now: Timestamp) -> Vec<ImageRules> {
+        content_of_images::keeping_rules(self.registries, self.links, upstream, repository, now)
+    }
+
+    /// Whether any configured pattern or registry rule may protect images of this repository from eviction.
+    fn may_protect(&self, upstream: UpstreamId, repository: &RepositoryName, now: Timestamp) -> bool {
+        self.protected.iter().any(|(_, pattern)| pattern.includes(repository))
+            || !self.rules(upstream, repository, now).is_empty()
+    }
+
+    fn has_loaded(&self, entry: &EntryRef) -> bool {
+        self.repositories.contains_key(&(entry.upstream, entry.repository.clone()))
+    }
+
+    fn load(
+        &mut self,
+        context: &Context<'_>,
+        upstream: UpstreamId,
+        repository: &RepositoryName,
+    ) -> Result<&mut Repository, ApplyError> {
+        let key = (upstream, repository.clone());
+        if !self.repositories.contains_key(&key) {
+            let now = context.counters.now;
+            let may_protect = self.may_protect(upstream, repository, now);
+            let rules = self.rules(upstream, repository, now);
+            let content_max = if may_protect { content_of_images::CONTENT_MAX } else { CONTENT_MAX };
+            let images = RepositoryImages::load(context, upstream, repository, content_max)?;
+            self.read += images.examined;
+            let mut protected = HashSet::new();
+            let mut is_protected = false;
+            let mut protect = |images: &RepositoryImages, patterns: &[&ProtectedImages]| {
+                let is_protected_tag = |tag: &Tag| patterns.iter().any(|pattern| pattern.includes_tag(tag));
+                let kept: Vec<_> = rules.iter().flat_map(|rules| rules.kept_digests(&images.histories)).collect();
+                protected.extend(images.content_of_images(is_protected_tag, &kept));
+                is_protected |= images.is_cut && !(patterns.is_empty() && kept.is_empty());
+            };
+            if may_protect {
+                protect(&images, &self.patterns(upstream, repository));
+                for other in links::upstreams_beside(self.links, upstream) {
+                    let patterns = self.patterns(other, repository);
+                    let images = RepositoryImages::load(context, other, repository, content_max)?;
+                    protect(&images, &patterns);
+                    self.read += images.examined;
+                    self.work += 1;
+                }
+            }
+            self.repositories.insert(key.clone(), Repository { images, protected, is_protected });
+        }
+        Ok(self.repositories.get_mut(&key).expect("it was loaded"))
+    }
+
+    /// Whether an object belongs to a protected image in one of the repositories in `references`.
+    fn is_protected(
+        &mut self,
+        context: &Context<'_>,
+        digest: &Digest,
+        references: &[EntryRef],
+    ) -> Result<bool, ApplyError> {
+        for EntryRef { upstream, repository, .. } in references {
+            if !self.may_protect(*upstream, repository, context.counters.now) {
+                continue;
+            }
+            if self.patterns(*upstream, repository).into_iter().any(ProtectedImages::is_whole_repository) {
+                return Ok(true);
+            }
+            let Repository { protected, is_protected, .. } = self.load(context, *upstream, repository)?;
+            if *is_protected || protected.contains(digest) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The digests that belong to this manifest and to no other image of its repository. Empty if the entry is a blob,
+    /// or if the repository is too large to tell.
+    fn content_only_of(&mut self, context: &Context<'_>, manifest: &EntryRef) -> Result<Vec<Digest>, ApplyError> {
+        if !entries::is_image(context, manifest)? {
+            return Ok(Vec::new());
+        }
+        let Repository { images, .. } = self.load(context, manifest.upstream, &manifest.repository)?;
+        if images.is_cut {
+            return Ok(Vec::new());
+        }
+        let content = images.content_only_of(&manifest.reference);
+        let examined = images.examined;
+        self.work += examined;
+        Ok(content)
+    }
+
+    /// Removes `references`, the cache entries that refer to an evicted object. For a manifest, also removes the
+    /// content that no other image references and that was not used on its own. Returns `false` if entries may be left,
+    /// because the work limit of one raft command was reached.
+    fn remove_images(&mut self, context: &mut Context<'_>, references: &[EntryRef]) -> Result<bool, ApplyError> {
+        let before = self.work;
+        for entry in references {
+            if self.work - before >= EVICTION_STEP {
+                return Ok(false);
+            }
+            for digest in self.content_only_of(context, entry)? {
+                let content = entries::digest_entry(entry, digest);
+                // A layer stays if it was used independently of this manifest, or if it belongs to an image that is
+                // protected from eviction. That image may be at another upstream.
+                if !last_used::is_used_without(context, &content, entry)?
+                    && !self.is_protected(context, &digest, std::slice::from_ref(&content))?
+                {
+                    self.remove(context, &content)?;
+                }
+            }
+            self.remove(context, entry)?;
+        }
+        // If `references` was cut off at its limit, more entries may be left: a base layer can be in that many
+        // repositories.
+        Ok(references.len() < EVICTION_STEP)
+    }
+
+    fn remove(&mut self, context: &mut Context<'_>, entry: &EntryRef) -> Result<(), ApplyError> {
+        self.work += entries::remove(context, entry, self.links)?;
+        if let Reference::Digest(digest) = &entry.reference
+            && let Some(repository) = self.repositories.get_mut(&(entry.upstream, entry.repository.clone()))
+        {
+            repository.images.forget(digest);
+        }
+        if let Reference::Digest(digest) = &entry.reference
+            && !read::locations(context.rows, digest)?.is_empty()
+        {
+            self.removed.push(entry.clone());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,310 @@
+//! The daily sweep: removes metadata rows that have expired, or that refer to something that no longer exists.
+//!
+//! The commands that make a row obsolete often cannot find it, or would have to remove too many. So the sweep reads these
+//! tables completely, a thousand rows per command. Its progress is stored, so that any gateway can continue it.
+//!
+//! Tokens, tags and statistics cannot be restored if a clock that is ahead makes them expire early. So their age is
+//! measured only up to a time that other machines have confirmed. `day_of_statistics` has the one exception.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use roadstead_proto::cache::entry::{EntryRef, Route, TagEntry, TagKey, Usage};
+use roadstead_proto::configuration::registry::{Link, UpstreamId};
+use roadstead_proto::configuration::token::Token;
+use roadstead_proto::day::Day;
+use roadstead_proto::epoch::Epoch;
+use roadstead_proto::image::name::{Reference, Tag};
+use roadstead_proto::limits;
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::row::{EntryUse, Purge, SweepProgress};
+use roadstead_proto::records::story::{STORY_KEPT, Story};
+use roadstead_proto::time::Timestamp;
+use roadstead_proto::wire::Record;
+
+use crate::cache::{entries, last_used};
+use crate::configuration::{links, tokens};
+use crate::records::stories;
+use crate::rows::{InvalidKey, RowsError, load, store};
+use crate::table::{self, Table, id_key};
+use crate::{ApplyError, Context, read};
+
+/// How long an expired token stays in the list of tokens, so that an operator can see why sign-ins with it are refused.
+const EXPIRED_TOKEN_KEPT: Duration = Duration::from_hours(7 * 24);
+/// How long the record of an explicitly deleted (purged) cache entry is kept. It must outlast any download. Once the
+/// record is gone, every download that began before that deletion is discarded, even one for another entry.
+const PURGE_KEPT: Duration = Duration::from_hours(7 * 24);
+/// How long an unused tag is kept after its manifest has left the cache. A stored tag stops upstreams with a lower
+/// priority from delivering the same name. This limit applies if there is no such upstream now, since the order of
+/// upstreams may still change.
+const EMPTY_TAG_KEPT: Duration = Duration::from_hours(30 * 24);
+/// How long an unused tag is kept after its upstream's cache was invalidated. During this time it stops upstreams with
+/// a lower priority from delivering the same name. No quota counts such tags, so nothing else removes them.
+const RESERVED_TAG_KEPT: Duration = Duration::from_hours(400 * 24);
+/// How long the usage rows of an entry that is not cached are kept. They are not removed at once, because its download
+/// may still be running.
+const UNCACHED_USE_KEPT: Duration = Duration::from_hours(24);
+
+/// The tables that the daily sweep examines, in order. `Routes`, `Usage` and `EntryUses` come after `Tags`, because
+/// their rows become obsolete when their tag is removed.
+const TABLES: [Table; 13] = [
+    Table::StatisticsByDay,
+    Table::StatisticsByHalfHour,
+    Table::Tokens,
+    Table::SignOuts,
+    Table::EntryCounts,
+    Table::Purges,
+    Table::Tags,
+    Table::Routes,
+    Table::Usage,
+    Table::EntryUses,
+    Table::DigestOrigins,
+    Table::Stories,
+    Table::MissingSignatures,
+];
+
+/// The key of the one row of `Table::Sweep`.
+const PROGRESS_KEY: &[u8] = &[];
+
+/// Examines the next batch of rows, and removes the obsolete ones. Begins a new sweep if the last one is complete and
+/// began on another day. `confirmed` is the latest time that the clocks of other machines have confirmed, so that one
+/// wrong clock cannot expire rows early.
+pub(super) fn step(context: &mut Context<'_>, confirmed: Timestamp) -> Result<Outcome, ApplyError> {
+    let confirmed = confirmed.min(context.counters.now);
+    let today = Day::of(context.counters.now);
+    let is_current = |progress: &SweepProgress| progress.day == today && progress.confirmed_day >= Day::of(confirmed);
+    let progress = match load::<SweepProgress>(context.rows, Table::Sweep, PROGRESS_KEY)? {
+        Some(progress) if progress.table != 0 => progress,
+        Some(progress) if is_current(&progress) => return remove_routes_of_deleted_registries(context),
+        _ => SweepProgress { day: today, confirmed_day: Day::of(confirmed), table: TABLES[0].id().into(), after: None },
+    };
+    let table = progress.table;
+    let mut after = progress.after.clone();
+    let mut tables = TABLES.into_iter().skip_while(|other| u32::from(other.id()) != table).peekable();
+    let mut sweep = Sweep::new(context, confirmed)?;
+    let mut left = limits::REMOVAL_STEP;
+    let mut removed = 0;
+    while let Some(&table) = tables.peek()
+        && left > 0
+    {
+        let mut rows = context.rows.scan(table, &[], after.as_deref(), left)?;
+        if let Some(kept) = kept_days(table) {
+            // The keys begin with the day, so the first row that is recent enough ends the sweep of this table.
+            let oldest = id_key(day_of_statistics(context, confirmed)?.before(kept).0.into());
+            rows.retain(|(key, _)| key[..] < oldest[..]);
+        }
+        for (key, value) in &rows {
+            removed += u64::from(sweep.remove_if_obsolete(context, table, key, value)?);
+        }
+        left -= rows.len();
+        after = rows.pop().map(|(key, _)| key).filter(|_| left == 0);
+        tables.next_if(|_| left > 0);
+    }
+    let table = tables.peek().map_or(0, |table| table.id().into());
+    let progress = SweepProgress { table, after, ..progress };
+    store(context.rows, Table::Sweep, PROGRESS_KEY, &progress)?;
+    Ok(Outcome::Swept { rows: removed, is_complete: table == 0 && is_current(&progress) })
+}
+
+/// How many days the rows of a table are kept, if its keys begin with a day.
+fn kept_days(table: Table) -> Option<u32> {
+    match table {
+        Table::StatisticsByDay => Some(limits::STATISTICS_KEPT_DAYS),
+        Table::StatisticsByHalfHour => Some(limits::HALF_HOURS_KEPT_DAYS),
+        _ => None,
+    }
+}
+
+/// The day from which the retention time of statistics is counted back. It is normally the day of `confirmed`, a time
+/// that other machines have confirmed. If there are statistics for both of the two previous days, the leader's own date
+/// is trusted instead: a clock that is wrong for a moment does not produce those. Without this exception, statistics
+/// would grow without limit while no machine confirms the time.
+fn day_of_statistics(context: &Context<'_>, confirmed: Timestamp) -> Result<Day, RowsError> {
+    let today = Day::of(context.counters.now);
+    for day in [today.before(1), today.before(2)] {
+        if context.rows.scan(Table::StatisticsByDay, &id_key(day.0.into()), None, 1)?.is_empty() {
+            return Ok(Day::of(confirmed));
+        }
+    }
+    Ok(today)
+}
+
+/// Removes the next batch of a deleted virtual registry's routes, the rows that record which upstream serves a tag.
+/// This runs between the daily sweeps. No quota counts routes, so a group could otherwise fill the metadata by creating
+/// and deleting registries.
+fn remove_routes_of_deleted_registries(context: &mut Context<'_>) -> Result<Outcome, ApplyError> {
+    let mut after = None;
+    while let Some((key, _)) = context.rows.scan(Table::Routes, &[], after.as_deref(), 1)?.pop() {
+        let registry = key.first_chunk::<8>().ok_or(InvalidKey(Table::Routes))?;
+        if !exists(context, Table::Registries, registry)? {
+            let routes = context.rows.scan(Table::Routes, registry, None, limits::REMOVAL_STEP)?;
+            routes.iter().try_for_each(|(key, _)| context.rows.delete(Table::Routes, key))?;
+            return Ok(Outcome::Swept { rows: routes.len() as u64, is_complete: false });
+        }
+        // Skips the remaining routes of this registry: no repository name contains the byte 255.
+        after = Some([&registry[..], &[u8::MAX]].concat());
+    }
+    Ok(Outcome::Swept { rows: 0, is_complete: true })
+}
+
+/// The parts of the configuration that one step of the sweep needs.
+struct Sweep {
+    confirmed: Timestamp,
+    links: Vec<Link>,
+    /// The upstreams that are followed by another one in some registry. Their tags are kept longer, because a stored
+    /// tag keeps upstreams with a lower priority from delivering the same name.
+    reserving: BTreeSet<UpstreamId>,
+    /// The current cache generation (epoch) of each upstream that was looked up so far. `None` for a deleted upstream.
+    epochs: BTreeMap<UpstreamId, Option<Epoch>>,
+}
+
+impl Sweep {
+    fn new(context: &Context<'_>, confirmed: Timestamp) -> Result<Self, ApplyError> {
+        let links = links::all(context)?;
+        let positions: BTreeSet<_> = links.iter().map(|link| (link.registry, link.position)).collect();
+        let has_lower = |link: &&Link| positions.contains(&(link.registry, link.position + 1));
+        let reserving = links.iter().filter(has_lower).map(|link| link.upstream).collect();
+        Ok(Self { confirmed, links, reserving, epochs: BTreeMap::new() })
+    }
+
+    /// Removes one row of `table` if it has expired or refers to something that no longer exists. Returns whether it
+    /// was removed.
+    fn remove_if_obsolete(
+        &mut self,
+        context: &mut Context<'_>,
+        table: Table,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<bool, ApplyError> {
+        let now = context.counters.now;
+        let is_older = |at: Timestamp, kept: Duration| now.since(at) > kept;
+        let parsed = |entry: Option<EntryRef>| entry.ok_or(InvalidKey(table));
+        let is_obsolete = match table {
+            Table::StatisticsByDay | Table::StatisticsByHalfHour => true,
+            Table::Tokens => {
+                let token = Token::decode(value)?;
+                let is_obsolete = token.expires_at.is_some_and(|at| self.confirmed.since(at) > EXPIRED_TOKEN_KEPT);
+                if is_obsolete {
+                    tokens::revoke(context, token.id)?;
+                }
+                is_obsolete
+            }
+            Table::SignOuts => key.last_chunk().is_some_and(|ends_at| u64::from_be_bytes(*ends_at) < self.confirmed.0),
+            Table::EntryCounts => !exists(context, Table::Upstreams, key)?,
+            Table::Purges => {
+                let purge = Purge::decode(value)?;
+                let is_obsolete = is_older(purge.at, PURGE_KEPT);
+                if is_obsolete {
+                    self.apply_purge(context, &parsed(table::entry_of_key(key))?, purge)?;
+                }
+                is_obsolete
+            }
+            Table::Tags => {
+                let entry = parsed(table::entry_of_tag_key(key))?;
+                let is_obsolete = self.is_obsolete_tag(context, &entry, &TagEntry::decode(value)?)?;
+                if is_obsolete {
+                    entries::remove(context, &entry, &self.links)?;
+                }
+                is_obsolete
+            }
+            Table::MissingSignatures => {
+                let entry = parsed(table::entry_of_tag_key(key))?;
+                let subject = entry.reference.tag().and_then(Tag::subject).ok_or(InvalidKey(table))?;
+                !exists(
+                    context,
+                    Table::ContentAccess,
+                    &table::content_key(entry.upstream, &entry.repository, &subject),
+                )?
+            }
+            Table::Routes => {
+                // A key of `Table::Routes` has the same layout as a key of `Table::Tags`, with the id of a virtual
+                // registry in place of an upstream's id. So the parser for tag keys works here too.
+                let EntryRef { upstream: registry, repository, reference } = parsed(table::entry_of_tag_key(key))?;
+                let tag = reference.tag().ok_or(InvalidKey(table))?;
+                !exists(context, Table::Registries, &id_key(registry.0))?
+                    || !entries::leads_to_tag(context, &Route::decode(value)?, &repository, tag)?
+            }
+            Table::Usage | Table::EntryUses => {
+                let at = match table {
+                    Table::Usage => Usage::decode(value)?.downloaded_at,
+                    _ => EntryUse::decode(value)?.at,
+                };
+                is_older(at, UNCACHED_USE_KEPT) && !is_cached_or_named(context, &parsed(table::entry_of_key(key))?)?
+            }
+            Table::DigestOrigins => {
+                // The key is the registry's address, a zero byte and the digest. The digest is also the key prefix in
+                // `Table::Locations`.
+                let digest = key.splitn(2, |byte| *byte == 0).nth(1).ok_or(InvalidKey(table))?;
+                context.rows.scan(Table::Locations, digest, None, 1)?.is_empty()
+            }
+            Table::Stories => {
+                let has_expired = |story: &Story| self.confirmed.since(story.at).max(story.at.since(now)) > STORY_KEPT;
+                return Ok(stories::remove_if(context, key, value, has_expired)?);
+            }
+            _ => false,
+        };
+        if is_obsolete {
+            context.rows.delete(table, key)?;
+        }
+        Ok(is_obsolete)
+    }
+
+    /// Preserves the two effects of an explicit deletion of a cache entry (a purge), before its record is removed.
+    /// Downloads that began before the deletion are still discarded. The upstream's earlier answers that it does not
+    /// have the tag are forgotten.
+    fn apply_purge(&self, context: &mut Context<'_>, entry: &EntryRef, purge: Purge) -> Result<(), ApplyError> {
+        context.counters.last_swept_purge = context.counters.last_swept_purge.max(purge.epoch);
+        let Some(tag) = entry.reference.tag() else { return Ok(()) };
+        for link in self.links.iter().filter(|link| link.upstream == entry.upstream) {
+            let key = TagKey { registry: link.registry, repository: entry.repository.clone(), tag: tag.clone() };
+            let key = table::route_key(&key);
+            if let Some(mut route) = load::<Route>(context.rows, Table::Routes, &key)? {
+                route.not_here.retain(|absence| absence.upstream != entry.upstream || purge.at < absence.asked_at);
+                store(context.rows, Table::Routes, &key, &route)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn is_obsolete_tag(&mut self, context: &Context<'_>, entry: &EntryRef, tag: &TagEntry) -> Result<bool, ApplyError> {
+        let Some(epoch) = self.epoch(context, entry.upstream)? else { return Ok(true) };
+        let is_invalidated = tag.upstream_epoch != epoch;
+        let kept = match (self.reserving.contains(&entry.upstream), is_invalidated) {
+            // A valid tag that blocks upstreams with a lower priority never expires. The quota of its group limits the
+            // number of such tags.
+            (true, false) => return Ok(false),
+            (true, true) => RESERVED_TAG_KEPT,
+            (false, _) => EMPTY_TAG_KEPT,
+        };
+        let manifest = table::content_key(entry.upstream, &entry.repository, &tag.digest);
+        if !is_invalidated && exists(context, Table::ContentAccess, &manifest)? {
+            return Ok(false);
+        }
+        Ok(self.confirmed.since(last_used::at(context, entry, tag.checked_at)?) > kept)
+    }
+
+    fn epoch(&mut self, context: &Context<'_>, id: UpstreamId) -> Result<Option<Epoch>, ApplyError> {
+        if let Some(epoch) = self.epochs.get(&id) {
+            return Ok(*epoch);
+        }
+        let epoch = read::upstream(context.rows, id)?.map(|upstream| upstream.epoch);
+        self.epochs.insert(id, epoch);
+        Ok(epoch)
+    }
+}
+
+/// Whether an entry is cached, or a cached manifest references it. The sweep then keeps its usage rows, because they
+/// are removed together with the entry or the manifest.
+fn is_cached_or_named(context: &Context<'_>, entry: &EntryRef) -> Result<bool, RowsError> {
+    match &entry.reference {
+        Reference::Tag(tag) => exists(context, Table::Tags, &table::tag_key(entry.upstream, &entry.repository, tag)),
+        Reference::Digest(digest) => {
+            let key = table::content_key(entry.upstream, &entry.repository, digest);
+            Ok(exists(context, Table::ContentAccess, &key)? || exists(context, Table::Descriptors, &key)?)
+        }
+    }
+}
+
+fn exists(context: &Context<'_>, table: Table, key: &[u8]) -> Result<bool, RowsError> {
+    Ok(context.rows.get(table, key)?.is_some())
+}

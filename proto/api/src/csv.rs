@@ -1,0 +1,44 @@
+//! Writes CSV (RFC 4180) that is safe to open in a spreadsheet.
+
+use std::fmt::Display;
+
+pub const MEDIA_TYPE: &str = "text/csv; charset=utf-8";
+
+/// One line of CSV, with its line break.
+///
+/// A cell that a spreadsheet would evaluate as a formula gets a leading apostrophe. This prevents formula injection,
+/// because image names, project names and request IDs come from untrusted clients.
+pub fn line(cells: &[&dyn Display]) -> String {
+    let cells: Vec<String> = cells.iter().map(|cell| escaped(cell.to_string())).collect();
+    cells.join(",") + "\r\n"
+}
+
+fn escaped(mut cell: String) -> String {
+    if cell.trim_start().starts_with(['=', '+', '-', '@']) {
+        cell.insert(0, '\'');
+    }
+    // Cells with a semicolon or a tab are quoted too, because some spreadsheets also split a line at these characters.
+    if cell.contains([',', ';', '\t', '"', '\r', '\n']) { format!("\"{}\"", cell.replace('"', "\"\"")) } else { cell }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cell_is_quoted_if_needed_and_is_never_a_formula() {
+        for (cell, written) in [
+            ("", ""),
+            ("library/python", "library/python"),
+            ("a \"b\", c", "\"a \"\"b\"\", c\""),
+            ("a\n=1", "\"a\n=1\""),
+            ("a;=1", "\"a;=1\""),
+            ("=1", "'=1"),
+            (" +1", "' +1"),
+            ("-1", "'-1"),
+            ("@sum(1,2)", "\"'@sum(1,2)\""),
+        ] {
+            assert_eq!(line(&[&cell, &7]), format!("{written},7\r\n"));
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Turns an [`Explanation`] into sentences that say what a pull of the image would get. The web interface and the
+//! command `image explain` both show them.
+//!
+//! The server does not send these sentences, because they contain times, which each client formats in its own time
+//! zone.
+
+use roadstead_proto::text::{self, account, list, sentence, short_id};
+
+use crate::{Cause, Effect, ExplainedUpstream, Explanation, Freshness, StoredImage, Time, Verdict};
+
+/// The images whose blobs are all in the cache. Attestation manifests, which have the platform `unknown/unknown`, are
+/// left out.
+pub fn complete_images(explained: &Explanation) -> impl Iterator<Item = &StoredImage> {
+    let images = explained.stored_images.iter().filter(|image| image.stored_blobs == image.blobs);
+    images.filter(|image| image.platform.as_deref() != Some("unknown/unknown"))
+}
+
+/// The total size and the list of platforms of the completely cached images, as texts. `None` if there is no such
+/// image. The list is empty for a single image without an index.
+pub fn size_and_platforms(explained: &Explanation) -> Option<(String, String)> {
+    let size = complete_images(explained).map(|image| image.bytes).reduce(u64::saturating_add)?;
+    let platforms = complete_images(explained).filter_map(|image| image.platform.as_deref());
+    let platforms: Vec<&str> = platforms.map(|name| name.strip_prefix("linux/").unwrap_or(name)).collect();
+    Some((text::size(size), list(&platforms)))
+}
+
+/// The size and the platforms as one text, such as `46 MB for amd64 and arm64`.
+pub fn size(explained: &Explanation) -> Option<String> {
+    let (size, platforms) = size_and_platforms(explained)?;
+    Some(if platforms.is_empty() { size } else { format!("{size} for {platforms}") })
+}
+
+/// Whether rules are expected to refuse a pull of the image. That is so if they refuse it outright, or if they deny it
+/// at the upstream that has delivered it before. It is also so if one upstream denies it and no allowed upstream has
+/// it.
+pub fn is_denied(explained: &Explanation) -> bool {
+    let mut allowed = explained.upstreams.iter().filter(|upstream| upstream.verdict == Verdict::Allowed);
+    explained.refused.is_some()
+        || denying(explained).is_some_and(|upstream| has_delivered(upstream) || allowed.all(|other| other.not_here))
+}
+
+/// The upstream whose rules deny the image, preferably one that has delivered the image before. `None` if a pull would
+/// be answered from the cache, or if an upstream that allows the image has delivered it.
+fn denying(explained: &Explanation) -> Option<&ExplainedUpstream> {
+    let with = |verdict| explained.upstreams.iter().filter(move |upstream| upstream.verdict == verdict);
+    if explained.answered_by.is_some() || with(Verdict::Allowed).any(has_delivered) {
+        return None;
+    }
+    let source = with(Verdict::Denied).find(|upstream| has_delivered(upstream));
+    source.or_else(|| with(Verdict::Denied).find(|upstream| upstream.rule.is_some()))
+}
+
+fn has_delivered(upstream: &ExplainedUpstream) -> bool {
+    upstream.cached || upstream.evicted || upstream.reserved
+}
+
+/// Returns a headline that continues the image's name, such as "is not cached.", and a text with details. `time`
+/// formats a time for the user.
+pub fn headline(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (String, String) {
+    if let Some(reason) = &explained.refused {
+        return ("may not be pulled.".to_owned(), sentence(reason));
+    }
+    let by_rules = &explained.by_rules;
+    if by_rules.replaces.is_some() {
+        let replacement = format!("{}:{}", explained.repository, explained.reference);
+        let (answer, detail) = availability(explained, time);
+        return (format!("is replaced by {replacement}."), format!("That image {answer} {detail}"));
+    }
+    if let Some(pin) = by_rules.selected_by.as_ref().map(|one| &one.rule).filter(|rule| rule.effect == Effect::Pin) {
+        let digest = short_id(pin.digest.as_deref().unwrap_or_default());
+        return (format!("is pinned to {digest}."), pin.reason.as_deref().map(sentence).unwrap_or_default());
+    }
+    let (answer, detail) = availability(explained, time);
+    let held = by_rules.history.first().and_then(|newest| newest.held_until.as_ref());
+    let held = held.map(|until| format!(" A newer image is held until {}.", time(until)));
+    (answer, detail + &held.unwrap_or_default())
+}
+
+fn availability(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (String, String) {
+    let Some(source) = upstream(explained, explained.answered_by) else { return without_copy(explained, time) };
+    let from = match size(explained) {
+        Some(size) => format!("{size}, from “{}”.", source.name),
+        None => format!("It comes from “{}”.", source.name),
+    };
+    let is_partial = !explained.stored_images.is_empty() && complete_images(explained).next().is_none();
+    let failing = upstream(explained, explained.asked_first).filter(|first| first.failure.is_some());
+    let (answer, consequence) = match (explained.freshness, failing, &explained.fresh_until) {
+        (Freshness::Expired, Some(first), _) => {
+            (format!("has expired, and “{}” fails.", first.name), " The copy is too old to be served.")
+        }
+        (Freshness::Stale, Some(first), _) => {
+            (format!("is cached, but “{}” fails.", first.name), " Pulls get the cached copy, which may be out of date.")
+        }
+        _ if is_partial => ("is partly cached.".to_owned(), " A pull downloads the missing layers."),
+        (Freshness::Fresh, _, Some(until)) => (format!("is cached and fresh until {}.", time(until)), ""),
+        (Freshness::Fresh, _, None) => ("is cached, and stays fresh.".to_owned(), ""),
+        (Freshness::Stale, ..) => {
+            ("is cached, and the next pull checks it.".to_owned(), " If the upstream fails, pulls get this copy.")
+        }
+        _ => ("is cached, but has expired.".to_owned(), " It is served only if the upstream confirms it."),
+    };
+    (answer, from + consequence)
+}
+
+fn without_copy(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (String, String) {
+    let allowed = || explained.upstreams.iter().filter(|upstream| upstream.verdict == Verdict::Allowed);
+    let pair = |answer: &str, detail: &str| (answer.to_owned(), detail.to_owned());
+    match (upstream(explained, explained.asked_first), &explained.deletion) {
+        _ if allowed().next().is_none() => pair("cannot be pulled.", "The registry has no upstream for it."),
+        _ if allowed().all(|upstream| upstream.not_here) => {
+            match explained.upstreams.iter().find(|upstream| upstream.verdict == Verdict::Denied) {
+                Some(denying) => (
+                    format!("is denied at “{}”, and no other upstream has it.", denying.name),
+                    reason_of(denying).unwrap_or_default(),
+                ),
+                None => pair("was not found at any upstream.", "Check the name and the tag."),
+            }
+        }
+        _ if let Some(denying) = denying(explained) => {
+            let reason = reason_of(denying).map(|reason| reason + " ").unwrap_or_default();
+            (
+                format!("is denied at “{}”.", denying.name),
+                format!("{reason}A pull fails unless another upstream has an image of this name."),
+            )
+        }
+        (Some(first), _) if allowed().any(|upstream| upstream.cached) => (
+            format!("is cached, but “{}” is asked first.", first.name),
+            "The first upstream that has the image decides what a pull gets.".to_owned(),
+        ),
+        (Some(ExplainedUpstream { name, failure: Some(failure), .. }), _) => {
+            (format!("is not cached, and “{name}” fails."), sentence(&failure.cause))
+        }
+        _ if explained.last_failure.as_ref().is_some_and(|story| story.cause == Cause::NotFound) => {
+            pair("is not cached, and a pull did not find it.", "Check the name and the tag.")
+        }
+        _ if allowed().any(|upstream| upstream.hidden) => pair(
+            "may come from an upstream of another group.",
+            "Whether it is cached there is shown about a minute after a client of your group has pulled it.",
+        ),
+        (_, Some(deletion)) => {
+            let at = Time::parse(&deletion.at).map(|at| time(&at.into())).unwrap_or_default();
+            let details = format!("By {}, at {at}. The next pull downloads it again.", account(&deletion.by));
+            ("was deleted from the cache.".to_owned(), details)
+        }
+        _ => pair("is not cached.", "A pull downloads it from the first upstream that has it, if any does."),
+    }
+}
+
+fn upstream(explained: &Explanation, id: Option<u64>) -> Option<&ExplainedUpstream> {
+    explained.upstreams.iter().find(|upstream| Some(upstream.id) == id)
+}
+
+fn reason_of(denying: &ExplainedUpstream) -> Option<String> {
+    denying.rule.as_ref()?.rule.reason.as_deref().map(sentence)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn explained(changes: &Value, of_upstream: &Value) -> Explanation {
+        let mut explained = json!({
+            "registry_id": 1, "image": "a:1", "repository": "a", "reference": "1", "freshness": "absent",
+            "asked_first": 1, "stored": false, "needs_token": true, "stored_elsewhere": false, "stored_images": [], "steps": [],
+            "upstreams": [{
+                "id": 1, "name": "hub", "url": "", "position": 1, "verdict": "allowed", "cached": false, "not_here": false,
+                "reserved": false, "evicted": false, "hidden": false,
+            }],
+        });
+        explained.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+        explained["upstreams"][0].as_object_mut().unwrap().extend(of_upstream.as_object().unwrap().clone());
+        serde_json::from_value(explained).unwrap()
+    }
+
+    #[test]
+    fn the_headline_says_what_a_pull_would_get() {
+        let failure = json!({ "at": "2030-01-02T08:00:00Z", "gateway": "", "cause": "", "refuses_credentials": true });
+        let fresh = json!({ "answered_by": 1, "freshness": "fresh", "fresh_until": "2030-01-03T08:02:00Z" });
+        let stale = json!({ "answered_by": 1, "freshness": "stale" });
+        let partial = json!({ "answered_by": 1, "freshness": "fresh", "stored_images": [{ "blobs": 2, "stored_blobs": 1, "bytes": 0 }] });
+        for (changes, of_upstream, expected) in [
+            (json!({}), json!({}), "is not cached."),
+            (json!({}), json!({ "not_here": true }), "was not found at any upstream."),
+            (json!({}), json!({ "failure": failure }), "is not cached, and “hub” fails."),
+            (json!({ "refused": "a rule" }), json!({ "verdict": "denied" }), "may not be pulled."),
+            (fresh, json!({}), "is cached and fresh until 08:02."),
+            (partial, json!({}), "is partly cached."),
+            (stale.clone(), json!({}), "is cached, and the next pull checks it."),
+            (stale, json!({ "failure": failure }), "is cached, but “hub” fails."),
+        ] {
+            assert_eq!(
+                headline(&explained(&changes, &of_upstream), &|time| time.as_str()[11..16].to_owned()).0,
+                expected
+            );
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Where the password of an upstream comes from: from the metadata, from a file, or from a cloud.
+
+use sha2::{Digest as _, Sha256};
+
+use super::account_identity::CredentialId;
+use super::url::UpstreamUrl;
+pub use crate::pb::meta::v1::AuthMethod;
+
+/// The start of the error message if an upstream's password cannot be obtained from its cloud provider or its password
+/// file.
+pub const NOT_RENEWED: &str = "its credentials cannot be renewed";
+
+/// How the gateway obtains the password for an upstream. For a cloud method, the upstream's stored credentials are the
+/// keys for the cloud's API. If none are stored, each gateway uses the identity of its machine or pod.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Auth {
+    pub method: AuthMethod,
+    /// The cloud role, service account or managed identity to act as. With a password file, the user name. May be
+    /// empty.
+    pub account: String,
+    /// For [`AuthMethod::File`]: the path of the password file on each gateway.
+    pub file: String,
+}
+
+impl Auth {
+    /// Identifies the account that the upstream signs in with. `stored` identifies its stored credentials, and is
+    /// hashed together with these settings. The result does not change when a short-lived password is renewed.
+    pub fn identity(&self, stored: CredentialId) -> CredentialId {
+        let Self { method, account, file } = self;
+        if *method == AuthMethod::Password {
+            return stored;
+        }
+        let hash = Sha256::new().chain_update(stored.0).chain_update(format!("{}\n{account}\n{file}", *method as i32));
+        CredentialId(*hash.finalize().first_chunk().expect("a hash has 32 bytes"))
+    }
+}
+
+impl AuthMethod {
+    pub fn is_cloud(self) -> bool {
+        !matches!(self, Self::Password | Self::File)
+    }
+
+    /// The cloud provider whose own registry service is at `url`, if any. Credentials of a cloud are sent to no other
+    /// address.
+    pub fn of_cloud_at(url: &UpstreamUrl) -> Option<Self> {
+        let url = Some(url.api("")).filter(|url| url.scheme() == "https" && url.port().is_none())?;
+        let host = url.host_str()?;
+        match host.split('.').collect::<Vec<_>>()[..] {
+            ["gcr", "io"] | [_, "gcr", "io"] => Some(Self::Google),
+            [location, "pkg", "dev"] if location.ends_with("-docker") => Some(Self::Google),
+            [_, "azurecr", "io"] => Some(Self::Azure),
+            _ => ecr_region(host).map(|_| Self::Aws),
+        }
+    }
+}
+
+/// The AWS region, if `host` is a private Amazon ECR registry. The check is strict, because customers control other
+/// hosts in these domains: `123456789012.dkr.ecr.s3-eu-west-1.amazonaws.com` is an S3 bucket.
+pub fn ecr_region(host: &str) -> Option<&str> {
+    let ([account, "dkr", "ecr" | "ecr-fips", region, "amazonaws", "com"]
+    | [account, "dkr", "ecr", region, "amazonaws", "com", "cn"]
+    | [account, "dkr-ecr", region, "on", "amazonwebservices", "com", "cn"]
+    | [account, "dkr-ecr" | "dkr-ecr-fips", region, "on", "aws"]) = host.split('.').collect::<Vec<_>>()[..]
+    else {
+        return None;
+    };
+    let (area, number) = region.rsplit_once('-')?;
+    let is_area = area.find('-') == Some(2) && area.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
+    (is_area && number.parse::<u8>().is_ok() && account.len() == 12 && account.parse::<u64>().is_ok()).then_some(region)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_registry_hosts_of_a_cloud_count_as_that_cloud() {
+        for (url, cloud) in [
+            ("https://123456789012.dkr.ecr.eu-west-1.amazonaws.com/v2/team", Some(AuthMethod::Aws)),
+            ("https://123456789012.dkr-ecr.us-gov-west-1.on.aws", Some(AuthMethod::Aws)),
+            ("https://europe-west3-docker.pkg.dev", Some(AuthMethod::Google)),
+            ("https://shop.azurecr.io", Some(AuthMethod::Azure)),
+            ("http://shop.azurecr.io", None),
+            ("https://shop.azurecr.io.example", None),
+            ("https://123456789012.dkr.ecr.s3.amazonaws.com", None),
+            ("https://123456789012.dkr.ecr.s3-eu-west-1.amazonaws.com", None),
+            ("https://evilgcr.io", None),
+        ] {
+            assert_eq!(AuthMethod::of_cloud_at(&url.parse().unwrap()), cloud, "{url}");
+        }
+    }
+}

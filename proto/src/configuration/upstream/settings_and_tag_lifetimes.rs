@@ -1,0 +1,309 @@
+//! An upstream, its settings, and their defaults.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::account_identity::{Credentials, Rotation, SourceId};
+use super::password_source::{Auth, AuthMethod};
+use super::url::UpstreamUrl;
+use crate::configuration::counterpart::CounterpartExceptions;
+use crate::configuration::registry::{GroupId, UpstreamId};
+use crate::configuration::rule::{OwnedImages, Rules, UpstreamPolicy};
+use crate::epoch::{Epoch, Revision};
+use crate::image::name::Tag;
+use crate::image::namespace::Namespace;
+use crate::limits;
+use crate::time::Timestamp;
+
+/// The default for how long an expired tag is still served while its upstream fails.
+const STALE_IF_ERROR_DEFAULT: Duration = Duration::from_hours(7 * 24);
+
+/// What happens to a cached tag when its upstream answers 404.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum OnNotFound {
+    /// The cached copy is served for 24 more hours, so that an image deleted upstream does not break all its users at
+    /// once.
+    #[default]
+    Stale,
+    /// The cached copy is no longer served.
+    Gone,
+}
+
+/// What happens to a pull when this upstream fails: the pull fails, or the next upstream is asked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum OnError {
+    /// The pull fails, because an upstream with a lower priority could serve another image of the same name.
+    #[default]
+    Stop,
+    /// The next upstream of the virtual registry is asked.
+    Next,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Upstream {
+    pub id: UpstreamId,
+    /// The group that the upstream belongs to.
+    pub group: GroupId,
+    /// The configurable settings of the upstream.
+    pub settings: UpstreamSettings,
+    /// The generation of the upstream's cache. Purging the cache, or changing the URL or user name, raises it. That
+    /// invalidates everything that was cached in an earlier generation.
+    pub epoch: Epoch,
+    /// When the upstream was created.
+    pub created_at: Timestamp,
+    /// When the upstream's settings last changed.
+    pub updated_at: Timestamp,
+}
+
+impl Upstream {
+    /// The registry address and the credentials that this upstream downloads with.
+    pub fn source(&self) -> SourceId {
+        self.settings.source()
+    }
+
+    /// The upstream as the virtual registries of `group` see it. If another group owns the upstream, two settings apply
+    /// only if an admin has approved them: which registry it mirrors (`stands_for`), and `hardened`.
+    #[must_use]
+    pub fn used_by(&self, group: GroupId) -> Self {
+        let mut upstream = self.clone();
+        upstream.settings.stands_for.take_if(|_| group != self.group && !self.settings.approved.stands_for);
+        upstream.settings.hardened = self.is_hardened_for(group);
+        upstream
+    }
+
+    /// Whether the upstream's images count as hardened in the reports of a group.
+    pub fn is_hardened_for(&self, group: GroupId) -> bool {
+        self.settings.hardened && (group == self.group || self.settings.approved.hardened)
+    }
+}
+
+/// Which settings of an upstream an admin has approved for the upstream's current URL. These settings can draw requests
+/// away from other upstreams. So they apply in other groups that share the upstream only if they are approved.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ApprovedSettings {
+    pub stands_for: bool,
+    pub hardened: bool,
+}
+
+/// The configurable settings of an upstream.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UpstreamSettings {
+    pub url: UpstreamUrl,
+    /// The display name of the upstream.
+    pub name: String,
+    /// A free-text description of the upstream.
+    pub description: Option<String>,
+    /// The stored user name and password.
+    pub credentials: Option<Credentials>,
+    pub auth: Auth,
+    /// A host outside the registry's domain that may receive the credentials, if the registry names it as its token
+    /// endpoint.
+    pub token_host: Option<Namespace>,
+    /// How long a tag is fresh; zero means forever.
+    pub validity: Duration,
+    /// How long a tag that is no longer fresh is still served while the upstream fails.
+    pub stale_if_error: Duration,
+    /// What happens to a cached tag when the upstream answers 404.
+    pub on_not_found: OnNotFound,
+    /// What happens to a pull when this upstream fails: the pull fails, or the next upstream is asked.
+    pub on_error: OnError,
+    /// The rules that decide which images may be pulled through the upstream.
+    pub rules: Rules,
+    /// Images for which only this upstream is asked. If the list is not empty, the upstream is asked for no other
+    /// images.
+    pub owns: OwnedImages,
+    /// Certificate authorities (PEM) that are trusted for this upstream, besides those of the gateway.
+    pub ca: Option<Arc<str>>,
+    /// The registry that this upstream is a mirror of, such as `docker.io`.
+    pub stands_for: Option<Namespace>,
+    /// Whether this upstream is asked only if the image name contains its host, as in `ghcr.io/org/app`.
+    pub host_only: bool,
+    pub approved: ApprovedSettings,
+    /// Whether the upstream's images count as hardened in reports. This has no effect on pulls.
+    pub hardened: bool,
+    /// Manual mappings from pulled images to the hardened images of this upstream, for cases where names and tags do
+    /// not match.
+    pub counterparts: CounterpartExceptions,
+}
+
+impl UpstreamSettings {
+    /// Returns how long a cached tag is fresh, and how much longer it is served while the upstream fails.
+    ///
+    /// A signature tag (such as `sha256-<hex>.sig`) is fresh only briefly, because signatures are added and withdrawn
+    /// at any time. Its stale copy never expires, because the signed image can be served by digest indefinitely.
+    pub fn lifetime(&self, tag: &Tag) -> (Duration, Duration) {
+        match tag.subject() {
+            Some(_) => (limits::LIST_VALIDITY, Duration::MAX),
+            None => (self.validity, self.stale_if_error),
+        }
+    }
+
+    /// The registry hosts whose images this upstream serves: the registry that it mirrors (`stands_for`), its name if
+    /// that is a host name, and the host of its URL.
+    pub fn namespaces(&self) -> impl Iterator<Item = Namespace> {
+        [self.stands_for.clone(), Namespace::host(&self.name).ok(), self.url.namespace()].into_iter().flatten()
+    }
+
+    /// Whether this upstream serves the images of the registry host `namespace`.
+    pub fn serves(&self, namespace: &Namespace) -> bool {
+        self.namespaces().any(|own| own.is_same_registry(namespace))
+    }
+
+    /// Whether the upstream is Docker Hub or a mirror of Docker Hub.
+    pub fn is_docker_hub(&self) -> bool {
+        self.namespaces().any(|own| own.is_docker_hub())
+    }
+
+    /// Whether a virtual registry with these upstreams acts as a mirror of Docker Hub, even if no upstream is declared
+    /// as Docker Hub. That is the case if exactly one upstream serves image names without a host, and that upstream is
+    /// not declared as a mirror of any registry (`stands_for`).
+    pub fn implies_hub<'a>(upstreams: impl Iterator<Item = &'a Self>) -> bool {
+        let mut upstreams = upstreams.filter(|upstream| !upstream.needs_host());
+        upstreams.next().is_some_and(|only| only.stands_for.is_none()) && upstreams.next().is_none()
+    }
+
+    /// Whether this upstream is asked only for image names that contain its host, such as `ghcr.io/org/app`. That is
+    /// never the case if images are reserved for it (`owns`): it must get their plain names too, so that no other
+    /// upstream does.
+    pub fn needs_host(&self) -> bool {
+        self.host_only && self.owns.patterns().is_empty()
+    }
+
+    /// Whether the upstream uses any credentials, and is not accessed anonymously.
+    pub fn has_account(&self) -> bool {
+        self.credentials.is_some() || self.auth.method != AuthMethod::Password
+    }
+
+    /// Whether the upstream's credentials come from the gateway's machine: from its cloud identity, or from a file.
+    pub fn uses_machine(&self) -> bool {
+        self.auth.method == AuthMethod::File || self.auth.method.is_cloud() && self.credentials.is_none()
+    }
+
+    /// Prepares the upstream's rules, and the patterns of the images reserved for it, for matching. Pulls do not call
+    /// this: they use a result that is computed once for each version of the configuration.
+    pub fn policy(&self) -> UpstreamPolicy {
+        UpstreamPolicy::new(&self.rules, &self.owns, &self.namespaces().collect::<Vec<_>>())
+    }
+
+    /// Like `policy`, but for virtual registries of other groups that share this upstream.
+    ///
+    /// A leading host is stripped from the patterns of reserved images (`owns`) only if it is the host of the
+    /// upstream's URL, or of a mirrored registry that an admin has approved. The upstream's name does not count.
+    /// Otherwise a maintainer could name the upstream `tools.example`, and the pattern `tools.example/**` would become
+    /// `**` and reserve every image.
+    pub fn shared_policy(&self) -> UpstreamPolicy {
+        let stands_for = self.stands_for.clone().filter(|_| self.approved.stands_for);
+        self.policy().with_owned_names_at(&stands_for.into_iter().chain(self.url.namespace()).collect::<Vec<_>>())
+    }
+
+    /// The registry address and the credentials that the upstream downloads with.
+    pub fn source(&self) -> SourceId {
+        let credential = self.credentials.as_ref().map(|credentials| credentials.id).unwrap_or_default();
+        SourceId { base: self.url.base(), credential: self.auth.identity(credential) }
+    }
+
+    /// Identifies where the upstream's bytes come from. Two upstreams share a running download only if this value is
+    /// equal. Unlike [`Self::source`], it includes the repository prefix of the URL, because different tenants of a
+    /// registry may control different prefixes.
+    pub fn content_source(&self) -> SourceId {
+        SourceId { base: self.url.covered(), ..self.source() }
+    }
+
+    /// When the password last replaced an earlier password of the same user. `None` if it never did.
+    pub fn rotation(&self) -> Option<Rotation> {
+        self.credentials.as_ref()?.rotation
+    }
+
+    /// Whether the password was replaced after `revision`, so that content from that revision was downloaded with an
+    /// earlier password.
+    pub fn was_rotated_after(&self, revision: Revision) -> bool {
+        self.rotation().is_some_and(|rotation| rotation.revision > revision)
+    }
+
+    /// Records a password change in the credentials. Their `rotation` field is set to `now` if these settings have the
+    /// same address and user as `before`, but a new password.
+    pub fn note_rotation(&mut self, before: &Self, now: Rotation) {
+        if let (Some(new), Some(old)) = (&mut self.credentials, &before.credentials) {
+            let clamped = |rotation: Rotation| Rotation { at: rotation.at.min(now.at), ..rotation };
+            let rotation = if new.is_same_pair(old) { old.rotation.map(clamped) } else { Some(now) };
+            // At AWS, the user name is the access key ID, so it changes whenever the key is rotated.
+            let is_same_user = new.username == old.username || self.auth.method == AuthMethod::Aws;
+            new.rotation = rotation.filter(|_| is_same_user && self.auth == before.auth && self.url == before.url);
+        }
+    }
+
+    /// Whether both use the same account, or both are anonymous.
+    pub fn is_same_account(&self, other: &Self) -> bool {
+        match (&self.credentials, &other.credentials) {
+            _ if self.auth != other.auth => false,
+            (Some(one), Some(other)) => one.is_same_pair(other),
+            (None, None) => true,
+            _ => false,
+        }
+    }
+
+    /// Whether both have the same address and account, so that one of them is redundant.
+    pub fn is_duplicate_of(&self, other: &Self) -> bool {
+        self.url.is_same_address(&other.url) && self.is_same_account(other)
+    }
+
+    /// An anonymous upstream with default settings.
+    pub fn new(name: impl Into<String>, url: UpstreamUrl) -> Self {
+        Self {
+            url,
+            name: name.into(),
+            description: None,
+            credentials: None,
+            auth: Auth::default(),
+            host_only: false,
+            token_host: None,
+            validity: limits::TAG_VALIDITY_DEFAULT,
+            stale_if_error: STALE_IF_ERROR_DEFAULT,
+            on_not_found: OnNotFound::default(),
+            on_error: OnError::default(),
+            rules: Rules::default(),
+            owns: OwnedImages::default(),
+            ca: None,
+            stands_for: None,
+            approved: ApprovedSettings::default(),
+            hardened: false,
+            counterparts: CounterpartExceptions::default(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::configuration::secret::SealedSecret;
+    use crate::configuration::upstream::account_identity::CredentialId;
+
+    #[test]
+    fn an_upstream_is_not_asked_outside_the_names_that_it_owns() {
+        let owns = OwnedImages::parse(&["a.example/team/**"]).unwrap();
+        let owner = UpstreamSettings { owns, ..UpstreamSettings::new("a", "https://a.example".parse().unwrap()) };
+        let allows = |name: &str| owner.policy().allows(&name.parse().unwrap(), None);
+        assert_eq!((allows("team/app"), allows("secret/app")), (true, false));
+    }
+
+    #[test]
+    fn duplicates_have_the_same_address_and_account() {
+        let settings = |url: &str, id: Option<u8>| UpstreamSettings {
+            credentials: id.map(|id| Credentials {
+                username: "u".to_owned(),
+                password: SealedSecret { key_id: [id; 8], nonce: [id; 12], ciphertext: vec![id] },
+                id: CredentialId([id; 16]),
+                former_ids: vec![],
+                rotation: None,
+            }),
+            ..UpstreamSettings::new("name", url.parse().unwrap())
+        };
+        let one = settings("https://docker.io", Some(1));
+        assert!(one.is_duplicate_of(&settings("https://registry-1.docker.io:443/", Some(1))));
+        assert!(!one.is_duplicate_of(&settings("https://docker.io", Some(2))));
+        assert!(!one.is_duplicate_of(&settings("https://docker.io", None)));
+        assert!(!one.is_duplicate_of(&settings("http://docker.io", Some(1))));
+        assert!(!one.is_duplicate_of(&settings("https://docker.io/v2/library", Some(1))));
+        assert!(!one.is_duplicate_of(&settings("https://docker.io/base", Some(1))));
+    }
+}

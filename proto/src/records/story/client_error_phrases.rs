@@ -1,0 +1,94 @@
+//! How a pull ended, as far as the messages of a client show it.
+
+use super::Cause;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Symptom {
+    Status(u16),
+    BrokenLayer,
+    /// A failure on the client's side, which the gateway does not see.
+    OfClient(Cause),
+    /// No pull failed for good: the client's log shows no error, or the client carried on after each one.
+    NoFailure,
+}
+
+pub(super) const NO_FAILURE: &str = "(no failed pull)";
+
+/// Each kind of pull error, with the lower-case phrases that show it in a client's output. Search terms are displayed
+/// with the first phrase of a kind. The order matters: the first kind that a text matches decides whether the client is
+/// the cause.
+pub(super) const SYMPTOMS: [(Symptom, &[&str]); 15] = [
+    (Symptom::OfClient(Cause::ClientDiskFull), &["no space left on device", "disk quota exceeded"]),
+    (
+        Symptom::OfClient(Cause::ClientPlatform),
+        &[
+            "no match for platform",
+            "no matching manifest for",
+            "no image found in image index",
+            "no image found in manifest list",
+            "no child with platform",
+            "the specified platform",
+            "cannot be used on this platform",
+        ],
+    ),
+    (
+        Symptom::OfClient(Cause::ClientUnpack),
+        &["failed to register layer", "failed to extract layer", "processing tar file", "unsupported image-specific"],
+    ),
+    (
+        Symptom::OfClient(Cause::ClientSettings),
+        &[
+            "error getting credentials",
+            "cannot connect to the docker daemon",
+            "while trying to connect to the docker",
+            "invalid reference format",
+            "source image rejected",
+            "short-name resolution enforced",
+            "did not resolve to an alias",
+            "with pull policy of never",
+        ],
+    ),
+    (Symptom::Status(401), &["401 unauthorized", "unauthorized:"]),
+    (
+        Symptom::Status(403),
+        &["403 forbidden", "may not be pulled", "pull access denied for", "access to the resource is denied"],
+    ),
+    (Symptom::Status(404), &["manifest unknown", "manifest_unknown", ": not found", "404 not found"]),
+    (Symptom::Status(429), &["429 too many requests", "toomanyrequests"]),
+    (Symptom::Status(502), &["502 bad gateway", "502 (bad gateway)"]),
+    (Symptom::Status(503), &["503 service unavailable", "503 (service unavailable)"]),
+    (Symptom::Status(504), &["504 gateway timeout", "504 (gateway timeout)", "504 gateway time-out"]),
+    (Symptom::BrokenLayer, &["unexpected eof", "retrying in", "connection reset", "failed to copy", "stream error"]),
+    (Symptom::OfClient(Cause::ClientPlainHttp), &["http response to https client"]),
+    (
+        Symptom::OfClient(Cause::ClientConnection),
+        &[
+            "/v2/: connection refused",
+            "connection refused",
+            "x509:",
+            "dial tcp",
+            "while waiting for connection",
+            "no such host",
+            "no route to host",
+            "context deadline exceeded",
+            "handshake timeout",
+        ],
+    ),
+    (Symptom::NoFailure, &[NO_FAILURE]),
+];
+
+pub(super) fn has_any(text: &str, phrases: &[&str]) -> bool {
+    phrases.iter().any(|phrase| text.contains(phrase))
+}
+
+/// The kinds of pull error that a client's output shows, in the order of [`SYMPTOMS`].
+pub(super) fn symptoms_in(text: &str) -> Vec<Symptom> {
+    let text = text.to_lowercase();
+    let is_shown = |(symptom, phrases): &&(Symptom, &[&str])| {
+        // A connection error counts only in a line with `/v2/`, because the log of a job also has the failed
+        // connections of other programs.
+        let is_of_pull = |line: &str| *symptom != Symptom::OfClient(Cause::ClientConnection) || line.contains("/v2/");
+        text.lines().any(|line| is_of_pull(line) && has_any(line, phrases))
+    };
+    SYMPTOMS.iter().filter(is_shown).map(|(symptom, _)| *symptom).collect()
+}

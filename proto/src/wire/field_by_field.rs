@@ -1,0 +1,164 @@
+//! The protobuf conversions of the structs that mirror their message: same name, same fields.
+
+use super::codec::{DecodeError, Record};
+use super::field_types::WireField;
+use crate::cache::entry::{Absence, CachedEntry, ContentAccess, Descriptor, EntryRef, Route, TagEntry, Touch, Usage};
+use crate::cache::lease::Holder;
+use crate::cache::object::{
+    EvictObjects, ObjectsPage, ObjectsQuery, RetiredObject, StorageQuery, StorageView, StoreUsage, StoredObject,
+};
+use crate::cache::tag_history::{DigestTag, DigestTags, DigestTagsQuery, SeenDigest};
+use crate::configuration::cleanup_policy::{CleanupPolicy, CleanupRun};
+use crate::configuration::identity_provider::{
+    Claim, ClaimRule, ClaimRuleSettings, GitLabInstance, IdentityProvider, ProjectRule,
+};
+use crate::configuration::registry::{Group, Link, PrefixClaim, Registry};
+use crate::configuration::rule::Rule;
+use crate::configuration::secret::SealedSecret;
+use crate::configuration::token::{SigningKey, Token, TokenUse};
+use crate::configuration::upstream::{Credentials, Rotation, Upstream};
+use crate::configuration::{Configuration, ConfigurationQuota};
+use crate::metadata::command::{CreateRegistry, CreateToken, UpdateRegistry};
+use crate::metadata::fleet::{Fleet, Report};
+use crate::metadata::outcome::Change;
+use crate::metadata::query::{ContentQuery, ContentView, EntryPage, EntryQuery, TagView, TokenView, UpstreamContent};
+use crate::metadata::row::{Counters, EntryCount, EntryUse, Indexed, LastUse, Lease, Purge, Session, SweepProgress};
+use crate::pb::meta::v1 as pb;
+use crate::records::story::Story;
+use crate::records::story::search::StoryQuery;
+use crate::time::WrongClock;
+
+/// Implements [`Record`] for generated types that the code uses directly, because there is nothing to validate.
+macro_rules! used_directly {
+    ($($message:ident),*) => {$(
+        impl Record for pb::$message {
+            type Message = Self;
+
+            fn to_message(&self) -> Self {
+                Clone::clone(self)
+            }
+
+            fn from_message(message: Self) -> Result<Self, DecodeError> {
+                Ok(message)
+            }
+        }
+    )*};
+}
+
+used_directly! {
+    Counts, Evicted, GroupUsage, HalfHourCounts, RowCount, StatisticsPage, StatisticsQuery, StatisticsRow, StorySpace,
+    WarmUp
+}
+
+/// Converts a duration that is stored in seconds. All others are stored in milliseconds.
+mod seconds {
+    use std::time::Duration;
+
+    use super::DecodeError;
+
+    pub(super) fn to_wire(duration: &Option<Duration>) -> Option<u64> {
+        duration.as_ref().map(Duration::as_secs)
+    }
+
+    pub(super) fn from_wire(seconds: Option<u64>, _: &str, _: &str) -> Result<Option<Duration>, DecodeError> {
+        Ok(seconds.map(Duration::from_secs))
+    }
+}
+
+field_by_field! {
+    // The configuration.
+    Configuration {
+        revision, groups, registries, upstreams, links, tokens, signing_keys, cleanup_policies, identity_providers,
+        claim_rules, gitlab, prefixes
+    }
+    ConfigurationQuota { per_group, total }
+    Group { id, path, created_at }
+    Registry {
+        id, group, name, description, anonymous_pull, routing, created_at, updated_at, warm_up, prefix, chosen_prefix,
+        official_images, rules
+    }
+    CreateRegistry { group, create_group, name, description, at_most }
+    UpdateRegistry { id, name, description, anonymous_pull, prefix, official_images, warm_up, rules, if_rules }
+    Rule { effect, image, tag, instead, reason, teams, from, until, digest, delay in seconds, strict }
+    PrefixClaim { prefix, group_path, registry, since }
+    Link { id, registry, upstream, position }
+    Upstream { id, group, settings, epoch, created_at, updated_at }
+    Credentials { username, password, id, former_ids, rotation }
+    Rotation { at, revision }
+    SealedSecret { key_id, nonce, ciphertext }
+    Token { id, name, hash, group, role, created_at, expires_at }
+    CreateToken { name, hash, group, role, expires_at }
+    TokenView { token, last_used_at }
+    TokenUse { token, used_at }
+    LastUse { at }
+    SigningKey { id, sealed, public, created_at, retired_at }
+    IdentityProvider { id, settings, created_at, updated_at }
+    ClaimRule { id, settings, created_at, updated_at, admission }
+    ClaimRuleSettings { provider, claims, group, role }
+    Claim { name, value }
+    GitLabInstance { url, rules, admission, updated_at }
+    ProjectRule { project, group, role }
+
+    // Cache entries.
+    EntryRef { upstream, repository, reference }
+    CachedEntry { entry, kind, digest, checked_at, created_at, updated_at, upstream_etag, content, usage }
+    EntryUse { at, groups }
+    EntryCount { epoch, entries, descriptors, other_groups }
+    Route { upstream, not_here, routing }
+    Absence { upstream, asked_at, times }
+    ContentAccess { size, media_type, kind, created_at, create_revision, upstream_epoch }
+    TagEntry { digest, checked_at, created_at, updated_at, upstream_etag, gone_since, upstream_epoch, history }
+    SeenDigest { digest, first_seen_at }
+    DigestTagsQuery { upstreams, repository, digest }
+    DigestTags { tags }
+    DigestTag { tag, digest, first_seen_at, is_first }
+    Descriptor { digest, size, media_type, kind }
+    Usage { downloads, downloaded_at }
+    Touch { entry, group, downloads, downloaded_at }
+    Purge { epoch, at }
+    Indexed { kind, descriptors, other_group }
+    TagView { route, entry }
+    ContentQuery { upstreams, repository, digest, region }
+    ContentView { revision, location, upstreams, elsewhere }
+    UpstreamContent { upstream, access, descriptor, may_share }
+    EntryQuery { upstream, search, page, per_page, reserved, repository }
+    EntryPage { entries, has_next, total, is_cut }
+
+    // Stored objects.
+    StoredObject { size, kind, last_used, protected_position, group, is_unread }
+    RetiredObject { size, retired_at }
+    StoreUsage { live_objects, live_bytes, retired_objects, retired_bytes, evicted_until }
+    EvictObjects { region, live_bytes, protected, forget_protected, divided_bytes }
+    StorageQuery { region, after }
+    StorageView { usage, retired }
+    ObjectsQuery { region, after, with_last_use }
+    ObjectsPage { objects, next }
+
+    // Cleanups.
+    CleanupPolicy { group, settings, next_run_at, last_run, created_at, updated_at }
+    CleanupRun { at, unused_since, deleted_objects, deleted_bytes }
+    SweepProgress { day, table, after, confirmed_day }
+
+    // Counters, connected gateways, download leases and change notifications.
+    Counters {
+        now, last_group, last_registry, last_upstream, last_link, last_token, configuration, last_signing_key,
+        last_identity_provider, last_claim_rule, last_swept_purge
+    }
+    Session { gateway, region, address, opened_at, version }
+    Lease { session, token }
+    Holder { session, token, address }
+    Change { revision, kind }
+    Fleet { gateways, circuits, wrong_clocks }
+    WrongClock { owner, compared_with, ahead_ms }
+    Report {
+        draining, downloads, requests, circuits, released, read_objects, certificate_expires_at, disk_bytes,
+        disk_limit_bytes, deleted_content, time
+    }
+
+    // Records of failed and slow requests.
+    Story {
+        at, request_id, gateway, group, registry, repository, reference, operation, principal, account, client, status,
+        has_failed, cause, summary, steps, trace_id
+    }
+    StoryQuery { group, account, client, cause, terms, now, limit, last_failures_since }
+}

@@ -1,0 +1,75 @@
+//! The protobuf conversions that are written by hand, because the macros of this module cannot express them.
+
+use super::codec::{DecodeError, Record};
+use super::field_types::WireField;
+use crate::cache::entry::ObjectKey;
+use crate::cache::object::ReferencedObject;
+use crate::configuration::registry::{GroupId, UpstreamId};
+use crate::epoch::FencingToken;
+use crate::image::name::RepositoryName;
+use crate::pb::meta::v1 as pb;
+use crate::records::story::Cause;
+use crate::records::story::search::{CauseCount, FoundStories};
+use crate::time::Timestamp;
+
+impl Record for ReferencedObject {
+    type Message = pb::ReferencedObject;
+
+    fn to_message(&self) -> pb::ReferencedObject {
+        let reference = |(at, (upstream, repository)): (usize, &(UpstreamId, RepositoryName))| pb::ObjectReference {
+            upstream: upstream.0,
+            repository: repository.as_str().to_owned(),
+            last_used: self.last_uses.get(at).map_or(0, |used| used.0),
+        };
+        pb::ReferencedObject {
+            digest: self.object.digest.hash().to_vec(),
+            token: self.object.token.0,
+            stored: self.stored.to_wire(),
+            references: self.references.iter().enumerate().map(reference).collect(),
+        }
+    }
+
+    fn from_message(m: pb::ReferencedObject) -> Result<Self, DecodeError> {
+        const NAME: &str = "ReferencedObject";
+        let mut last_uses: Vec<_> = m.references.iter().map(|m| Timestamp(m.last_used)).collect();
+        if last_uses.iter().all(|used| used.0 == 0) {
+            last_uses.clear();
+        }
+        let reference = |m: pb::ObjectReference| {
+            Ok((UpstreamId(m.upstream), RepositoryName::from_wire(m.repository, "ObjectReference", "repository")?))
+        };
+        Ok(Self {
+            object: ObjectKey { digest: WireField::from_wire(m.digest, NAME, "digest")?, token: FencingToken(m.token) },
+            stored: WireField::from_wire(m.stored, NAME, "stored")?,
+            references: m.references.into_iter().map(reference).collect::<Result<_, DecodeError>>()?,
+            last_uses,
+        })
+    }
+}
+
+impl Record for FoundStories {
+    type Message = pb::FoundStories;
+
+    fn to_message(&self) -> pb::FoundStories {
+        let cause = |(cause, count): (&Cause, &CauseCount)| pb::CauseCount {
+            cause: cause.name().to_owned(),
+            requests: count.requests,
+            first_at: count.first_at.0,
+        };
+        pb::FoundStories { stories: self.stories.to_wire(), causes: self.causes.iter().map(cause).collect() }
+    }
+
+    fn from_message(m: pb::FoundStories) -> Result<Self, DecodeError> {
+        let cause = |m: pb::CauseCount| {
+            (Cause::from_name(&m.cause), CauseCount { requests: m.requests, first_at: Timestamp(m.first_at) })
+        };
+        let stories = WireField::from_wire(m.stories, "FoundStories", "stories")?;
+        Ok(Self { stories, causes: m.causes.into_iter().map(cause).collect() })
+    }
+}
+
+/// Decodes only the id of the owning group from the stored row of a registry or an upstream.
+pub fn group_of_row(row: &[u8]) -> Result<GroupId, DecodeError> {
+    let message = <pb::OfGroup as prost::Message>::decode(row);
+    message.map(|row| GroupId(row.group)).map_err(|error| DecodeError::Protobuf(error.to_string()))
+}

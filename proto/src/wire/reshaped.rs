@@ -1,0 +1,82 @@
+//! The conversions of the structs whose names or nesting differ from those of their protobuf message.
+
+use super::codec::{DecodeError, Record};
+use super::field_types::WireField;
+use crate::cache::entry::{BlobLocation, ObjectKey, TagKey};
+use crate::cache::lease::{AccessByHead, Completion, FetchedContent};
+use crate::cache::object::{Retired, SizedObject};
+use crate::configuration::cleanup_policy::CleanupSettings;
+use crate::configuration::identity_provider::ProviderSettings;
+use crate::configuration::upstream::{ApprovedSettings, Auth, SourceId, UpstreamSettings};
+use crate::metadata::command::UpdateCleanupPolicy;
+use crate::metadata::fleet::{FleetMember, RateReading, Registration, RetryAfter, SourceFailure, SourceStatus};
+use crate::metadata::query::EntryCounts;
+use crate::metadata::row::Children;
+use crate::pb::meta::v1 as pb;
+use crate::records::story::Step;
+
+reshaped! {
+    // The configuration.
+    [UpstreamSettings {
+        url, name, description, credentials, token_host, on_not_found, on_error, rules, owns, ca, stands_for, hardened,
+        host_only, counterparts,
+        validity: validity_ms,
+        stale_if_error: stale_if_error_ms,
+        approved: ApprovedSettings { stands_for: stands_for_is_approved, hardened: hardened_is_approved },
+        auth: Auth { method: auth_method, account: auth_as, file: auth_file }
+    }] = UpstreamSettings {
+        url, name, description, credentials, token_host, on_not_found, on_error, rules, owns, ca, stands_for, hardened,
+        host_only, counterparts, validity_ms, stale_if_error_ms, stands_for_is_approved, hardened_is_approved,
+        auth_method, auth_as, auth_file
+    },
+    [ProviderSettings { name, kind, issuer, audience, jwks: jwks_url }] =
+        ProviderSettings { name, kind, issuer, audience, jwks_url },
+    [CleanupSettings { enabled, keep: keep_days, cadence: cadence_days, notify_on_success, notify_on_failure }] =
+        CleanupSettings { enabled, keep_days, cadence_days, notify_on_success, notify_on_failure },
+    [UpdateCleanupPolicy {
+        group, enabled, keep: keep_days, cadence: cadence_days, notify_on_success, notify_on_failure
+    }] = UpdateCleanupPolicy { group, enabled, keep_days, cadence_days, notify_on_success, notify_on_failure },
+
+    // Cache entries.
+    [TagKey { registry, repository, tag }] = TagQuery { registry, repository, tag },
+    [Children(digests)] = Children { digests },
+    [EntryCounts(upstreams)] = EntryCounts { upstreams },
+    [Completion { key, token, began, entry, fetched, tag }] = Complete { key, token, began, entry, fetched, tag },
+    [FetchedContent {
+        object: ObjectKey { digest, token: object_token },
+        region, size, media_type, kind, children, unreadable, copied, group,
+        is_prefetched: prefetched
+    }] = FetchedContent {
+        digest, object_token, region, size, media_type, kind, children, unreadable, copied, group, prefetched
+    },
+    [AccessByHead { entry, upstream_epoch, began, region, media_type, kind, group }] =
+        RecordAccess { entry, upstream_epoch, began, region, media_type, kind, group },
+
+    // Stored objects.
+    [BlobLocation { key: ObjectKey { digest, token }, size, stored_at }] =
+        BlobLocation { digest, token, size, stored_at },
+    [SizedObject { object: ObjectKey { digest, token }, size }] = Object { digest, token, size },
+    [Retired { revision, object: ObjectKey { digest, token }, size, retired_at, is_live }] =
+        Retired { revision, digest, token, size, retired_at, is_live },
+
+    // Connected gateways, and the status that they report for upstream registries.
+    [FleetMember {
+        session, opened_at, report,
+        registration: Registration { gateway, region, address, version },
+        last_report_ago: last_report_ago_ms
+    }] = FleetMember { session, opened_at, report, gateway, region, address, version, last_report_ago_ms },
+    [SourceStatus {
+        group, counted, rate, blobs, manifests, failure,
+        source: SourceId { base, credential },
+        signed_in: signed_in_ms,
+        recovered: recovered_ms
+    }] = SourceStatus { group, counted, rate, blobs, manifests, failure, base, credential, signed_in_ms, recovered_ms },
+    [SourceFailure { gateway, age: age_ms, cause, refuses_credentials }] =
+        SourceFailure { gateway, age_ms, cause, refuses_credentials },
+    [RateReading { limit, remaining, window: window_ms, age: age_ms }] =
+        RateReading { limit, remaining, window_ms, age_ms },
+    [RetryAfter { left: left_ms, status }] = RetryAfter { left_ms, status },
+
+    // Records of failed and slow requests.
+    [Step { after: after_ms, text, detail, cause }] = Step { after_ms, text, detail, cause },
+}

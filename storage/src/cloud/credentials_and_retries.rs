@@ -1,0 +1,306 @@
+//! Creates object store clients from settings.
+//!
+//! Credentials that are not in the settings come from the sources that the service's own tools use: the environment, a
+//! web identity, or the instance. Each setting takes precedence over its environment variable.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::azure::MicrosoftAzureBuilder;
+use object_store::client::HttpConnector;
+use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::multipart::MultipartStore;
+use object_store::prefix::PrefixStore;
+use object_store::signer::Signer;
+use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
+use roadstead_proto::limits;
+
+use super::breaker::Breaker;
+use super::ca_file::{CaFile, Connector};
+use super::timeouts::{BACKGROUND_TIMEOUT, Limited, READ_TIMEOUT};
+use crate::config::{Azure, Cloud, Gcs, S3, S3Credentials, Service};
+use crate::error::Cause;
+use crate::object::Bucket;
+use crate::object::plain_cause;
+
+/// Most retries of a request that failed in transit or with a 5xx status.
+const STORE_RETRIES_MAX: usize = 3;
+/// No retry begins later than this after the first attempt. So a request that timed out is not repeated: the content can be
+/// fetched from an upstream instead.
+const STORE_RETRY_WINDOW: Duration = READ_TIMEOUT.saturating_sub(Duration::from_secs(1));
+/// No retry of a request of a multipart upload begins later than this after the first attempt. The window is long,
+/// because one failed part fails the whole upload.
+const UPLOAD_RETRY_WINDOW: Duration = Duration::from_mins(10);
+
+/// Why the client for an object store could not be created.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    /// The service's settings are invalid or contradictory.
+    #[error("invalid settings, certificates or credentials for the object store")]
+    Settings(#[source] Cause),
+    /// The file with certificate authorities is invalid.
+    #[error("cannot use the certificate authorities of the object store")]
+    Authorities(#[from] roadstead_https::PemError),
+    /// The HTTP client for testing signed URLs could not be created.
+    #[error("failed to create the HTTP client for the object store")]
+    Transport(#[source] reqwest::Error),
+}
+
+/// The clients of a bucket, and the additional handles that the start-up checks need.
+#[derive(Clone)]
+pub(crate) struct Client {
+    pub(crate) bucket: Bucket,
+    /// Signs URLs for the endpoint that requests are sent to.
+    pub(crate) signer: Arc<dyn Signer>,
+    pub(crate) breaker: Arc<Breaker>,
+    /// A client of the same bucket that bypasses the circuit breaker.
+    direct: Arc<dyn ObjectStore>,
+}
+
+impl Client {
+    /// A copy of this client whose requests are sent even while the circuit breaker is open.
+    pub(crate) fn bypassing_breaker(&self) -> Self {
+        Self { bucket: Bucket { objects: Arc::clone(&self.direct), ..self.bucket.clone() }, ..self.clone() }
+    }
+}
+
+/// The endpoint, the HTTP connector and the retry window with which an object store client is built.
+struct Connection<'a> {
+    endpoint: Option<&'a str>,
+    connector: Limited<Arc<dyn HttpConnector>>,
+    retry_window: Duration,
+}
+
+impl Connection<'_> {
+    fn retry(&self) -> RetryConfig {
+        RetryConfig {
+            backoff: BackoffConfig::default(),
+            max_retries: STORE_RETRIES_MAX,
+            retry_timeout: self.retry_window,
+        }
+    }
+}
+
+/// Creates the client of a bucket. Sends no request.
+pub(crate) fn connect(cloud: &Cloud) -> Result<Client, ClientError> {
+    connect_through(cloud, Arc::new(Connector(cloud.certificates.clone())))
+}
+
+pub(super) fn connect_through(cloud: &Cloud, http: Arc<dyn HttpConnector>) -> Result<Client, ClientError> {
+    match &cloud.service {
+        Service::S3(settings) => assemble(cloud, &http, |connection| s3(settings, cloud, connection)),
+        Service::Gcs(settings) => assemble(cloud, &http, |connection| gcs(settings, cloud, connection)),
+        Service::Azure(settings) => assemble(cloud, &http, |connection| azure(settings, cloud, connection)),
+    }
+}
+
+fn assemble<S: ObjectStore + MultipartStore + Signer>(
+    cloud: &Cloud,
+    http: &Arc<dyn HttpConnector>,
+    build: impl Fn(Connection<'_>) -> Result<S, ClientError>,
+) -> Result<Client, ClientError> {
+    let store = |endpoint: Option<&str>, breaker: Option<&Arc<Breaker>>, retry_window| {
+        let connector = Limited { inner: Arc::clone(http), breaker: breaker.cloned() };
+        let store = build(Connection { endpoint, connector, retry_window })?;
+        Ok::<_, ClientError>(Arc::new(PrefixStore::new(store, cloud.prefix.as_str())))
+    };
+    let endpoint = cloud.endpoint.as_deref();
+    // Multipart uploads bypass the circuit breaker, so that an upload that takes hours survives an outage of seconds.
+    let direct = store(endpoint, None, UPLOAD_RETRY_WINDOW)?;
+    let breaker = Breaker::new(cloud.to_string(), Arc::clone(&direct) as _);
+    let objects = store(endpoint, Some(&breaker), STORE_RETRY_WINDOW)?;
+    let signer = match cloud.public_endpoint.as_deref() {
+        Some(public) => store(Some(public), Some(&breaker), STORE_RETRY_WINDOW)?,
+        None => Arc::clone(&objects),
+    };
+    let uploads = (!matches!(cloud.service, Service::Azure(_))).then(|| Arc::clone(&direct) as _);
+    Ok(Client { bucket: Bucket { objects, uploads, signer }, signer: Arc::clone(&direct) as _, breaker, direct })
+}
+
+/// An HTTP client with the same trusted certificates as the bucket's client.
+pub(crate) fn plain_http(cloud: &Cloud) -> Result<reqwest::Client, ClientError> {
+    let pem = cloud.certificates.as_ref().map(CaFile::pem);
+    super::http::builder(pem.as_deref(), &options(cloud).with_allow_http(true))?
+        .redirect(reqwest::redirect::Policy::none())
+        .timeout(BACKGROUND_TIMEOUT)
+        .build()
+        .map_err(ClientError::Transport)
+}
+
+fn s3(settings: &S3, cloud: &Cloud, connection: Connection<'_>) -> Result<AmazonS3, ClientError> {
+    let endpoint = connection.endpoint;
+    let S3 { bucket, region, path_style, credentials } = settings;
+    let mut builder = match credentials {
+        Some(S3Credentials { access_key_id, secret_access_key }) => {
+            AmazonS3Builder::new().with_access_key_id(access_key_id).with_secret_access_key(secret_access_key.expose())
+        }
+        None => super::aws_from_environment(),
+    };
+    builder = builder
+        .with_bucket_name(bucket)
+        .with_client_options(options(cloud))
+        .with_retry(connection.retry())
+        .with_http_connector(connection.connector)
+        // Deletes objects one by one: many stores lack the bulk call, and it would save nothing here.
+        .with_disable_bulk_delete(true);
+    if let Some(region) = region {
+        builder = builder.with_region(region);
+    }
+    // A custom endpoint does not contain the bucket's name, so it defaults to path-style requests. That also applies to
+    // an endpoint from the environment.
+    let endpoint_keys = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint];
+    let has_endpoint = endpoint.is_some() || endpoint_keys.iter().any(|key| builder.get_config_value(key).is_some());
+    let path_style = path_style.unwrap_or(has_endpoint);
+    builder = builder.with_virtual_hosted_style_request(!path_style);
+    if let Some(endpoint) = endpoint {
+        let endpoint = if path_style { endpoint.to_owned() } else { with_bucket(endpoint, bucket) };
+        // The setting `S3Endpoint` takes precedence over every endpoint from an environment variable.
+        builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, endpoint);
+    }
+    builder.build().map_err(|error| ClientError::Settings(plain_cause(&error)))
+}
+
+/// Turns `https://host:port` into `https://bucket.host:port`.
+fn with_bucket(endpoint: &str, bucket: &str) -> String {
+    let bare = endpoint.trim_end_matches('/');
+    match bare.split_once("://") {
+        Some((scheme, host)) => format!("{scheme}://{bucket}.{host}"),
+        None => bare.to_owned(),
+    }
+}
+
+fn gcs(
+    settings: &Gcs,
+    cloud: &Cloud,
+    connection: Connection<'_>,
+) -> Result<object_store::gcp::GoogleCloudStorage, ClientError> {
+    let Gcs { bucket, credentials_file } = settings;
+    let mut builder = match credentials_file {
+        Some(path) => GoogleCloudStorageBuilder::new().with_service_account_path(path.to_string_lossy()),
+        None => GoogleCloudStorageBuilder::from_env(),
+    };
+    builder = builder
+        .with_bucket_name(bucket)
+        .with_client_options(options(cloud))
+        .with_retry(connection.retry())
+        .with_http_connector(connection.connector);
+    if let Some(endpoint) = connection.endpoint {
+        builder = builder.with_base_url(endpoint.trim_end_matches('/'));
+    }
+    builder.build().map_err(|error| ClientError::Settings(plain_cause(&error)))
+}
+
+fn azure(
+    settings: &Azure,
+    cloud: &Cloud,
+    connection: Connection<'_>,
+) -> Result<object_store::azure::MicrosoftAzure, ClientError> {
+    let Azure { account, container, account_key } = settings;
+    let mut builder = match account_key {
+        Some(key) => MicrosoftAzureBuilder::new().with_access_key(key.expose()),
+        None => MicrosoftAzureBuilder::from_env(),
+    };
+    builder = builder
+        .with_account(account)
+        .with_container_name(container)
+        .with_client_options(options(cloud))
+        .with_retry(connection.retry())
+        .with_http_connector(connection.connector);
+    if let Some(endpoint) = connection.endpoint {
+        builder = builder.with_endpoint(endpoint.trim_end_matches('/').to_owned());
+    }
+    builder.build().map_err(|error| ClientError::Settings(plain_cause(&error)))
+}
+
+/// The HTTP options of a bucket. The library's request timeouts are disabled, because the module `timeouts` applies its
+/// own.
+fn options(cloud: &Cloud) -> ClientOptions {
+    ClientOptions::new()
+        .with_allow_http(cloud.allow_http)
+        .with_timeout_disabled()
+        .with_read_timeout_disabled()
+        .with_connect_timeout(limits::HTTP_CONNECT_TIMEOUT)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+    use std::path::PathBuf;
+    use std::time::Duration;
+
+    use object_store::signer::Method;
+    use roadstead_proto::configuration::secret::Secret;
+
+    use super::*;
+
+    fn cloud(service: Service) -> Cloud {
+        Cloud {
+            service,
+            prefix: "cache/eu".to_owned(),
+            endpoint: Some("https://inside.example:9000".to_owned()),
+            public_endpoint: None,
+            allow_http: false,
+            certificates: None,
+        }
+    }
+
+    fn s3(path_style: Option<bool>) -> Service {
+        let secret_access_key = Secret::new("secret");
+        Service::S3(S3 {
+            bucket: "images".to_owned(),
+            region: Some("eu-central-1".to_owned()),
+            path_style,
+            credentials: Some(S3Credentials { access_key_id: "AKID".to_owned(), secret_access_key }),
+        })
+    }
+
+    fn azure() -> Service {
+        let account_key = Some(Secret::new("c2VjcmV0"));
+        Service::Azure(Azure { account: "acc".to_owned(), container: "images".to_owned(), account_key })
+    }
+
+    /// A signed URL without its query.
+    async fn signed(signer: &dyn Signer) -> String {
+        let url = signer.signed_url(Method::GET, &"sha256/ab.1".into(), Duration::from_secs(60)).await.unwrap();
+        url.as_str().split('?').next().unwrap().to_owned()
+    }
+
+    #[tokio::test]
+    async fn the_bucket_is_in_the_host_name_or_in_the_path() {
+        let public = Some("https://outside.example".to_owned());
+        for (cloud, inside, outside) in [
+            (cloud(s3(None)), "inside.example:9000/images", "inside.example:9000/images"),
+            (
+                Cloud { public_endpoint: public.clone(), ..cloud(s3(None)) },
+                "inside.example:9000/images",
+                "outside.example/images",
+            ),
+            (cloud(s3(Some(false))), "images.inside.example:9000", "images.inside.example:9000"),
+            (Cloud { endpoint: None, ..cloud(s3(None)) }, "images.s3.eu-central-1.amazonaws.com", ""),
+            (Cloud { endpoint: None, ..cloud(s3(Some(true))) }, "s3.eu-central-1.amazonaws.com/images", ""),
+            (
+                Cloud { endpoint: None, public_endpoint: public, ..cloud(azure()) },
+                "acc.blob.core.windows.net/images",
+                "outside.example/images",
+            ),
+        ] {
+            let client = connect(&cloud).unwrap();
+            let outside = if outside.is_empty() { inside } else { outside };
+            assert_eq!(signed(&*client.signer).await, format!("https://{inside}/cache/eu/sha256/ab.1"), "{cloud}");
+            assert_eq!(signed(&*client.bucket.signer).await, format!("https://{outside}/cache/eu/sha256/ab.1"));
+        }
+    }
+
+    #[test]
+    fn invalid_certificates_and_missing_keys_are_reported_without_a_request() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n").unwrap();
+        let pem = Some(CaFile::read(file.path().to_owned()).unwrap());
+        assert!(connect(&Cloud { certificates: pem, ..cloud(s3(None)) }).is_err());
+        let missing = Some(PathBuf::from("/nowhere/at/all"));
+        let gcs = Service::Gcs(Gcs { bucket: "images".to_owned(), credentials_file: missing });
+        assert!(matches!(connect(&Cloud { endpoint: None, ..cloud(gcs) }), Err(ClientError::Settings(_))));
+    }
+}

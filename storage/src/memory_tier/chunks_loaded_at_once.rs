@@ -1,0 +1,70 @@
+//! How many chunks of one object are loaded at once.
+
+use crate::read_ahead::Sample;
+
+/// The initial number of chunks of one object that are loaded at once. It is high, because most layers would be read
+/// completely before a small number had time to grow.
+const FIRST: usize = 8;
+const MOST: usize = 16;
+/// With up to this many concurrent chunk loads, the next request merely overlaps the previous response. So the
+/// connections do not compete for bandwidth.
+const OVERLAPPING: usize = 2;
+
+/// The number of chunks that one reader loads at once. It grows or shrinks by one after each chunk. So it can double,
+/// or fall to one, in the time that one set of concurrent loads takes.
+#[derive(Debug)]
+pub(super) struct Window {
+    size: usize,
+    /// Bytes per second of a connection that competes with no other.
+    speed_alone: f64,
+}
+
+impl Window {
+    pub(super) fn new(speed_alone: f64) -> Self {
+        Self { size: FIRST, speed_alone }
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.size
+    }
+
+    pub(super) fn adapt(&mut self, Sample { took, unread, speed }: Sample) {
+        if self.size <= OVERLAPPING {
+            // With so few concurrent loads, this sample shows the speed of a single connection. It replaces the earlier
+            // value, because the store may have become slower, or its first bytes may have been a burst.
+            self.speed_alone = speed;
+        }
+        let is_reader_slow = unread > took;
+        let is_link_full = speed <= self.speed_alone / 2.0;
+        if is_reader_slow || is_link_full {
+            self.size = (self.size - 1).max(1);
+        } else {
+            self.size = (self.size + 1).min(MOST);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// The size after many ranges, if each connection has a speed of 10 and all together that of `link`.
+    fn settled(first_speed: f64, link: f64, unread_ms: u64) -> usize {
+        let mut window = Window::new(first_speed);
+        for _ in 0..100 {
+            let speed = (link / window.size() as f64).min(10.0);
+            window.adapt(Sample { took: Duration::from_millis(100), unread: Duration::from_millis(unread_ms), speed });
+        }
+        window.size()
+    }
+
+    #[test]
+    fn the_window_grows_only_while_the_reader_keeps_up_and_connections_gain_something() {
+        assert_eq!(settled(10.0, 1000.0, 0), MOST);
+        assert_eq!(settled(100.0, 1000.0, 0), MOST, "after a burst");
+        assert!(settled(10.0, 10.0, 0) <= 2 * OVERLAPPING, "one connection fills the link");
+        assert_eq!(settled(10.0, 1000.0, 500), 1, "a slow reader");
+    }
+}

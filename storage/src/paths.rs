@@ -1,0 +1,347 @@
+//! The names of objects in the store. All paths are built and parsed in this file.
+//!
+//! ```text
+//! sha256/<hex>.<token>        the content
+//! sha256/<hex>.<token>.sums   its checksums, if it is larger than one chunk
+//! audit/<day>/<name>          segments of the audit log
+//! backups/<time>/<n>[.last]   the parts of a backup of the metadata
+//! uploads/<object>/<id>       buckets only: records of running multipart uploads
+//! roadstead-store             the marker: identifies a Roadstead store and its layout version
+//! roadstead-owner             the cluster and region that it belongs to
+//! roadstead-probe             overwritten by every probe
+//! roadstead-trials/<hex>/<n>  buckets only: written and removed by the capability probes of a start
+//! .roadstead-lock             local directories only: locked by the process that uses the directory
+//! ```
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::{Duration, UNIX_EPOCH};
+
+use object_store::path::Path;
+use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::day::Day;
+use roadstead_proto::epoch::FencingToken;
+use roadstead_proto::image::digest::{Algorithm, Digest, decode_hex};
+use roadstead_proto::time::Timestamp;
+
+use crate::blob::PutPart;
+
+pub(crate) const MARKER: &str = "roadstead-store";
+pub(crate) const OWNER: &str = "roadstead-owner";
+/// The object that each check of the store's availability overwrites.
+pub(crate) const PROBE: &str = "roadstead-probe";
+/// The folder for the test objects by which a starting gateway detects the capabilities of a bucket.
+pub(crate) const PROBES: &str = "roadstead-trials";
+/// The subfolder for the test objects of one start. `nonce` keeps simultaneous starts apart.
+pub(crate) fn probes_folder(nonce: u64) -> Path {
+    Path::from(format!("{PROBES}/{nonce:016x}"))
+}
+/// Longest file name of an audit log segment. File systems allow 255 bytes, and incomplete files have an additional
+/// suffix.
+const FILE_MAX: usize = 200;
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SegmentName {
+    day: Day,
+    file: String,
+}
+
+impl SegmentName {
+    /// Returns `None` unless `file` consists of `[A-Za-z0-9._-]`, does not begin with a dot and has at most 200 bytes.
+    pub fn new(day: Day, file: impl Into<String>) -> Option<Self> {
+        let file = file.into();
+        let is_plain = file.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+        ((1..=FILE_MAX).contains(&file.len()) && is_plain && !file.starts_with('.')).then_some(Self { day, file })
+    }
+
+    pub fn day(&self) -> Day {
+        self.day
+    }
+
+    /// The file name, unique within its day.
+    pub fn file(&self) -> &str {
+        &self.file
+    }
+}
+
+impl fmt::Display for SegmentName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.day, self.file)
+    }
+}
+
+/// The folder of all segments of the audit log.
+pub(crate) const SEGMENTS: &str = "audit";
+
+pub(crate) fn segments_folder(day: Day) -> Path {
+    Path::from(format!("{SEGMENTS}/{day}"))
+}
+
+pub(crate) fn segment_path(name: &SegmentName) -> Path {
+    Path::from(format!("{SEGMENTS}/{name}"))
+}
+
+/// Parses the day from a [`segments_folder`].
+pub(crate) fn parse_segments_folder(path: &Path) -> Option<Day> {
+    path.as_ref().strip_prefix(SEGMENTS)?.strip_prefix('/')?.parse().ok()
+}
+
+/// Parses the name from a [`segment_path`].
+pub(crate) fn parse_segment(path: &Path) -> Option<SegmentName> {
+    let (folder, file) = path.as_ref().rsplit_once('/')?;
+    SegmentName::new(parse_segments_folder(&Path::from(folder))?, file)
+}
+
+/// The folder of all backups.
+pub(crate) const BACKUPS: &str = "backups";
+
+/// Names a backup by the second in which it began, in UTC: `2027-01-15T080000Z`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct BackupName(Timestamp);
+
+/// One object of a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BackupPart {
+    pub backup: BackupName,
+    /// The position of this part in its backup, starting at 0.
+    pub number: u32,
+    pub is_last: bool,
+}
+
+impl BackupName {
+    pub fn at(time: Timestamp) -> Self {
+        Self(Timestamp(time.0 / 1000 * 1000))
+    }
+
+    pub fn time(self) -> Timestamp {
+        self.0
+    }
+}
+
+impl fmt::Display for BackupName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(self.0.0));
+        f.write_str(&time.to_string().replace(':', ""))
+    }
+}
+
+impl FromStr for BackupName {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parse = || {
+            let time =
+                humantime::parse_rfc3339(&[text.get(..13)?, text.get(13..15)?, text.get(15..)?].join(":")).ok()?;
+            Some(Self(Timestamp(time.duration_since(UNIX_EPOCH).ok()?.as_secs() * 1000)))
+        };
+        parse().ok_or("the name of a backup is its time, such as 2027-01-15T080000Z")
+    }
+}
+
+/// Writes the path of the part's object in the store.
+impl fmt::Display for BackupPart {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{BACKUPS}/{}/{}{}", self.backup, self.number, if self.is_last { ".last" } else { "" })
+    }
+}
+
+pub(crate) fn parse_backup_part(path: &Path) -> Option<BackupPart> {
+    let (backup, file) = path.as_ref().strip_prefix(BACKUPS)?.strip_prefix('/')?.split_once('/')?;
+    let last = file.strip_suffix(".last");
+    let part = BackupPart {
+        backup: backup.parse().ok()?,
+        number: last.unwrap_or(file).parse().ok()?,
+        is_last: last.is_some(),
+    };
+    (part.to_string() == path.as_ref()).then_some(part)
+}
+
+/// The folder with one file for each running multipart upload, which records the upload's id.
+pub(crate) const UPLOADS: &str = "uploads";
+
+/// The path of the record of a running multipart upload. It contains a hash of the upload's id, because a key can have
+/// two uploads if the first could not be aborted.
+pub(crate) fn upload_path(key: &ObjectKey, id: &str) -> Path {
+    let id = Digest::sha256(id.as_bytes()).hex();
+    Path::from(format!("{UPLOADS}/{}/{}", object_path(key), &id[..16]))
+}
+
+/// Parses the key of the object from an [`upload_path`].
+pub(crate) fn parse_upload(path: &Path) -> Option<ObjectKey> {
+    let (object, _) = path.as_ref().strip_prefix(UPLOADS)?.strip_prefix('/')?.rsplit_once('/')?;
+    match parse(&Path::from(object))? {
+        (key, PutPart::Object) => Some(key),
+        (_, PutPart::Checksums) => None,
+    }
+}
+
+/// The lock file of a local directory. It is locked by `flock`; the existence of the file means nothing.
+pub(crate) const LOCK: &str = ".roadstead-lock";
+/// The supported digest algorithms. The store has one folder of objects for each.
+pub(crate) const ALGORITHMS: [Algorithm; 2] = [Algorithm::Sha256, Algorithm::Sha512];
+
+const CHECKSUMS_SUFFIX: &str = ".sums";
+
+/// The path of the object's content.
+pub(crate) fn object_path(key: &ObjectKey) -> Path {
+    Path::from(format!("{}/{}", folder(key.digest.algorithm()), file_name(key)))
+}
+
+pub(crate) fn checksums_path(key: &ObjectKey) -> Path {
+    Path::from(format!("{}/{}{CHECKSUMS_SUFFIX}", folder(key.digest.algorithm()), file_name(key)))
+}
+
+pub(crate) fn folder(algorithm: Algorithm) -> &'static str {
+    algorithm.name()
+}
+
+/// The common prefix of the file names of all objects of `digest`.
+pub(crate) fn file_prefix(digest: &Digest) -> String {
+    format!("{}.", digest.hex())
+}
+
+fn file_name(key: &ObjectKey) -> String {
+    format!("{}{}", file_prefix(&key.digest), key.token)
+}
+
+/// Parses a path. Returns `None` for paths that this crate does not write.
+pub(crate) fn parse(path: &Path) -> Option<(ObjectKey, PutPart)> {
+    let (folder_name, file) = path.as_ref().split_once('/')?;
+    let algorithm = ALGORITHMS.into_iter().find(|algorithm| folder(*algorithm) == folder_name)?;
+    parse_file(algorithm, file)
+}
+
+/// Parses a file name within an algorithm's folder.
+pub(crate) fn parse_file(algorithm: Algorithm, file: &str) -> Option<(ObjectKey, PutPart)> {
+    let (name, part) = match checksums_of(file) {
+        Some(name) => (name, PutPart::Checksums),
+        None => (file, PutPart::Object),
+    };
+    let (hex, token) = name.split_once('.')?;
+    let digest = Digest::from_hash(algorithm, &decode_hex(hex)?)?;
+    let number: u64 = token.parse().ok()?;
+    // Each key has exactly one name: `+1` and `01` parse as numbers but are never written.
+    (number.to_string() == token).then_some((ObjectKey { digest, token: FencingToken(number) }, part))
+}
+
+/// Strips the suffix of a checksums file. Returns the name of the object.
+pub(crate) fn checksums_of(file: &str) -> Option<&str> {
+    file.strip_suffix(CHECKSUMS_SUFFIX)
+}
+
+/// Returns the name that a temporary file `<name>#<digits>` gets when it is committed. `None` for any other file name.
+pub(crate) fn target_of_temp_file(file: &str) -> Option<&str> {
+    let (name, number) = file.rsplit_once('#')?;
+    (!number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())).then_some(name)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+    use super::*;
+    use proptest::prelude::*;
+
+    fn key(seed: &[u8], algorithm: Algorithm, token: u64) -> ObjectKey {
+        ObjectKey { digest: Digest::of(algorithm, seed), token: FencingToken(token) }
+    }
+
+    fn paths_of(key: &ObjectKey, part: PutPart) -> Vec<Path> {
+        match part {
+            PutPart::Object => vec![object_path(key)],
+            PutPart::Checksums => vec![checksums_path(key)],
+        }
+    }
+
+    #[test]
+    fn paths_are_pinned() {
+        let key = key(b"", Algorithm::Sha256, 42);
+        let hex = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+        assert_eq!(object_path(&key).as_ref(), format!("sha256/{hex}.42"));
+        assert_eq!(checksums_path(&key).as_ref(), format!("sha256/{hex}.42.sums"));
+        let part = BackupPart { backup: BackupName::at(Timestamp(1_800_000_000_999)), number: 3, is_last: true };
+        assert_eq!(parse_backup_part(&"backups/2027-01-15T080000Z/3.last".into()), Some(part));
+        assert_eq!(upload_path(&key, "abc").as_ref(), format!("uploads/sha256/{hex}.42/ba7816bf8f01cfea"));
+    }
+
+    #[test]
+    fn names_that_are_never_written_are_rejected() {
+        let hex = Digest::sha256(b"").hex();
+        for name in [
+            MARKER.to_owned(),
+            PROBE.to_owned(),
+            format!("sha256/{hex}"),
+            format!("sha256/{hex}."),
+            format!("sha256/{hex}.01"),
+            format!("sha256/{hex}.+1"),
+            format!("sha256/{hex}.-1"),
+            format!("sha256/{hex}.1.sums.sums"),
+            format!("sha256/{hex}.1.crc.sums"),
+            format!("sha256/{hex}.1.txt"),
+            format!("sha256/{hex}.18446744073709551616"),
+            format!("sha256/{}.1", hex.to_uppercase()),
+            format!("sha512/{hex}.1"),
+            format!("sha256/sub/{hex}.1"),
+            format!("md5/{hex}.1"),
+        ] {
+            assert_eq!(parse(&Path::from(name.clone())), None, "{name}");
+        }
+    }
+
+    #[test]
+    fn names_of_temp_files_are_recognised() {
+        assert_eq!(target_of_temp_file("abc.1#1"), Some("abc.1"));
+        assert_eq!(target_of_temp_file("abc.1#17"), Some("abc.1"));
+        for name in ["abc.1", "abc.1#", "abc.1#x", "abc#1.1"] {
+            assert_eq!(target_of_temp_file(name), None, "{name}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn parsing_reverses_formatting(seed: Vec<u8>, long: bool, token: u64) {
+            let algorithm = if long { Algorithm::Sha512 } else { Algorithm::Sha256 };
+            let key = key(&seed, algorithm, token);
+            prop_assert_eq!(parse(&object_path(&key)), Some((key, PutPart::Object)));
+            prop_assert_eq!(parse(&checksums_path(&key)), Some((key, PutPart::Checksums)));
+            prop_assert_eq!(parse_upload(&upload_path(&key, "id")), Some(key));
+            prop_assert_eq!(parse(&upload_path(&key, "id")), None, "listings of objects skip it");
+            let path = object_path(&key);
+            let file = path.filename().unwrap();
+            prop_assert!(file.starts_with(&file_prefix(&key.digest)));
+            prop_assert_eq!(parse_file(algorithm, file), Some((key, PutPart::Object)));
+        }
+
+        /// A changed name belongs to another object or to none, never to the same one.
+        #[test]
+        fn a_changed_name_is_not_the_same_object(
+            token: u64,
+            at: prop::sample::Index,
+            inserted in "[0-9a-fA-F.+/#x]{0,2}|/\\.\\./",
+            removed in 0_usize..2,
+            checksums: bool,
+        ) {
+            let key = key(b"x", Algorithm::Sha256, token);
+            let name = if checksums { checksums_path(&key) } else { object_path(&key) }.to_string();
+            let at = at.index(name.len());
+            let changed = format!("{}{inserted}{}", &name[..at], &name[at + removed..]);
+            if changed == name {
+                return Ok(());
+            }
+            // `Path` normalises some names itself. Those are not tested here.
+            let Ok(path) = Path::parse(&changed) else { return Ok(()) };
+            if let Some((found, part)) = parse(&path) {
+                prop_assert!(paths_of(&found, part).contains(&path));
+                prop_assert!(path.as_ref() == name || found != key || (part == PutPart::Checksums) != checksums, "{}", changed);
+            }
+        }
+
+        #[test]
+        fn never_panics_and_is_injective(name in "[a-z0-9.+#/-]{0,90}") {
+            let path = Path::from(name);
+            if let Some((key, part)) = parse(&path) {
+                prop_assert!(paths_of(&key, part).contains(&path));
+            }
+        }
+    }
+}
