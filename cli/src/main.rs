@@ -1,8 +1,7 @@
 //! `roadstead`: a pull-through cache for container images, as one binary.
 //!
-//! This crate has the commands that run a server or administer a cluster. It is the only crate that depends on both the
-//! gateway, which serves pulls, and the raft node, which stores the metadata. It alone decides whether the two run in
-//! one process.
+//! This crate has the commands that run a server or administer a cluster. The gateway serves pulls, and the raft node
+//! stores the metadata. Only this crate depends on both, so it alone decides whether the two run in one process.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "a test may panic when it cannot continue"))]
 
@@ -39,9 +38,8 @@ fn main() -> ExitCode {
         Err(error) => return exit::after_parsing(&error),
     };
     let variable = |name: &str| std::env::var_os(name);
-    // With this umask, the files that the servers and the `cluster` and `tls` commands create are private to this user,
-    // unless a mode is set explicitly. The client commands keep the user's umask, because they start other programs,
-    // which would inherit the change.
+    // The servers and the `cluster` and `tls` commands set a umask that makes new files private to this user by
+    // default. The client commands keep the user's umask, because their child processes would inherit the change.
     if !matches!(command, Command::Client(_) | Command::CredentialHelper { .. } | Command::TerraformProvider(_)) {
         umask(Mode::RWXG | Mode::RWXO);
     }
@@ -77,8 +75,8 @@ fn run_server<T: clap::Args + DeserializeOwned, P: Display, D: Error + 'static, 
     let variables = options.variables().join(", ");
     match plan(options) {
         Ok(plan) if check_only => exit::print_and_exit(&plan),
-        // Error messages name flags and file keys, but the invalid value may come from an environment variable that the
-        // operator has forgotten. The variables that are set are therefore listed too.
+        // Error messages name flags and file keys, but the invalid value may come from a forgotten environment
+        // variable. The variables that are set are therefore listed too.
         Err(error) if !variables.is_empty() => {
             let code = exit::failed(exit::USAGE, &error);
             exit::progress(format_args!("These environment variables override the configuration file: {variables}"));

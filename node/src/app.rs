@@ -47,8 +47,8 @@ use crate::store::lock_and_format::DirectoryLock;
 
 /// How often a raft member sends its last applied log index to the gateways that watch it for changes.
 const WATCH_HEARTBEAT: Duration = Duration::from_millis(500);
-/// The number of recent metadata changes that are kept for gateways that reconnect. A gateway that has missed more
-/// changes reloads the whole configuration instead, which takes a single read.
+/// The number of recent metadata changes that are kept for reconnecting gateways. If a gateway has missed more changes,
+/// it reloads the whole configuration instead, which takes a single read.
 const WATCH_WINDOW: usize = 4096;
 
 /// How long a stopping member waits for reads in progress before it returns.
@@ -323,7 +323,8 @@ impl Node {
         }
     }
 
-    /// Triggers a snapshot and the compaction of the log behind it. Returns when the snapshot has begun.
+    /// Triggers a raft snapshot, after which the log entries that it covers are deleted. Returns when the snapshot has
+    /// begun.
     ///
     /// # Errors
     /// Returns an error if the member has stopped.

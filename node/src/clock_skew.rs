@@ -11,8 +11,8 @@ use parking_lot::{Mutex, MutexGuard};
 use roadstead_proto::clock::{Clock, ClockReading};
 use roadstead_proto::time::{CLOCK_TOLERANCE, Timestamp, WrongClock};
 
-/// How long the time that a node or gateway has reported is used to detect clock skew. Each reports its time at least
-/// every second.
+/// How long a clock reading from a node or gateway stays valid for detecting clock skew. Each of them reports its time
+/// at least every second.
 const READING_VALIDITY: Duration = Duration::from_secs(3);
 
 pub(crate) struct ClockSkew {

@@ -64,7 +64,8 @@ pub struct Timing {
     pub quorum_timeout: Duration,
     /// How long a change of the raft membership waits for a quorum, and for a response from the affected node.
     pub change_timeout: Duration,
-    /// Interval at which a member without a leader asks the others whether it is still a member.
+    /// While this node knows no raft leader, it asks the other members at this interval whether it was removed from the
+    /// group.
     pub greet_interval: Duration,
     /// How often the raft leader ends the sessions of gateways that have stopped sending keep-alives.
     pub session_check: Duration,
@@ -75,9 +76,8 @@ pub struct Timing {
 impl Default for Timing {
     fn default() -> Self {
         Self {
-            // A short interval keeps the raft leader's lease fresh on a slow network. There, a heartbeat has to wait
-            // for the response to the previous one. That wait shortens the lease, which counts from the time when the
-            // heartbeat was due.
+            // A short heartbeat interval keeps the raft leader's lease fresh on a slow network. The lease counts from
+            // the time when a heartbeat was due, and each heartbeat has to wait for the response to the previous one.
             heartbeat: Duration::from_millis(200),
             // This is the longest round trip that is tolerated between raft members. If no quorum responds within it,
             // the leader accepts no writes.

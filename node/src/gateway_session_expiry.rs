@@ -1,10 +1,10 @@
-//! Tracks the keep-alives by which gateways keep their sessions (their registration in the cluster) open. They are kept
-//! only in the raft leader's memory.
+//! Tracks the keep-alives of gateways, in the raft leader's memory only. A gateway sends them to keep its session (its
+//! registration in the cluster) open.
 //!
-//! Keep-alives are not replicated, because one per second and gateway is not worth a log entry. So a leader knows only
-//! the keep-alives that it received itself, and must not end sessions whose keep-alives it may have missed: the session
-//! timeout counts from the beginning of its term, and starts again after the leader itself was paused (a suspended
-//! machine, a stopped process).
+//! Keep-alives are not replicated, because one per second and gateway is not worth a log entry. So a leader may have
+//! missed keep-alives, and must not end a session for that reason. The session timeout therefore counts from the
+//! beginning of the leader's term, and starts again after the leader itself was paused (a suspended machine, a stopped
+//! process).
 
 use std::collections::HashMap;
 

@@ -39,8 +39,8 @@ use crate::store::full_disk::Disk;
 use crate::store::rows::is_unreadable;
 use crate::store::state::{StateFile, View};
 
-/// How long a raft leader whose leader lease has expired tries to reach its quorum, before it tells the client to send
-/// the write to another member. A reachable quorum responds within a few heartbeats.
+/// How long a raft leader tries to reach its quorum after its leader lease has expired. After that, it tells the client
+/// to send the write to another member. A reachable quorum responds within a few heartbeats.
 const LEASE_CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Access to the metadata through the raft member in this process. Implements [`MetaStore`] and [`Leases`].
@@ -72,8 +72,8 @@ impl LocalMeta {
         read::sessions(self.view(Consistency::Local).await?.rows()).map_err(read_error)
     }
 
-    /// The status of the gateways whose sessions are in `open`, and the nodes and gateways whose clock is skewed. The
-    /// caller must be the raft leader of `term`.
+    /// Returns the status of the connected gateways, which `open` lists. Also reports nodes and gateways with a skewed
+    /// clock. The caller must be the raft leader of `term`.
     pub(crate) fn fleet_of(&self, term: u64, open: Vec<(SessionId, Session)>) -> Fleet {
         Fleet { wrong_clocks: self.skew.wrong_clocks(), ..self.sessions.fleet(term, open, self.clock.monotonic()) }
     }
@@ -190,7 +190,7 @@ impl LocalMeta {
     /// background job calls this periodically. It does nothing unless this member is the raft leader.
     ///
     /// # Errors
-    /// Returns an error if the sessions could not be read or ended. The next step tries again.
+    /// Returns an error if the sessions could not be read or ended. The job's next run tries again.
     pub async fn end_expired_sessions(&self) -> Result<Vec<SessionId>, MetaError> {
         // Without a quorum, or with a full disk, no keep-alive is accepted, so missing keep-alives do not prove that a
         // gateway is dead.
@@ -288,8 +288,8 @@ impl Leases for LocalMeta {
     }
 
     /// Records a gateway's keep-alive in the raft leader's memory, without a log entry. The leader first confirms that
-    /// it still leads. Otherwise a gateway that is partitioned together with an old leader would believe that it is
-    /// still registered, although the new leader has ended its session.
+    /// it still leads. Otherwise a deposed leader in a network partition would keep telling a gateway that it is
+    /// registered, although the new leader has ended that registration.
     async fn keep_alive(&self, session: SessionId, report: &Report) -> Result<Fleet, MetaError> {
         // With a full disk, this member cannot grant the leases that gateways need to download a blob. It refuses the
         // keep-alive too, so that the gateway stops relying on this member for leases.

@@ -31,17 +31,17 @@ use crate::store::layout::{LOG_FILE, MARKER_FILE, PART_SUFFIX, SNAPSHOT_FILE};
 use crate::store::lock_and_format::{self, Marker};
 use crate::store::state::AppliedState;
 
-/// A raft group that is restored from a backup starts at the log index `Unix time in milliseconds × this factor`. No
-/// group applies that many commands in a millisecond, so the index is beyond any that the old group has reached.
+/// After a restore from a backup, the raft log starts at the index `Unix time in milliseconds × this factor`. No raft
+/// group applies that many commands in a millisecond, so the index is higher than any from before the restore.
 const REVISIONS_PER_MILLISECOND: u64 = 100;
-/// How many log indexes a restored group skips if the clock is behind, so that it reuses no index of the old group.
-/// This is more than a group applies between two backups: a thousand commands a second for a month and a half.
+/// How many raft log indexes a restore from a backup skips if the clock is behind, so that no index is reused. A
+/// cluster applies fewer commands between two backups: this is a thousand a second for a month and a half.
 const RESTORE_GAP: u64 = 1 << 32;
-/// How many ids a restored group skips for each second since the snapshot, so that it reuses no id of the old group. No
-/// group creates that many registries, upstreams or tokens in a second, on average.
+/// How many ids a restore skips for each second of the backup's age, so that no id is assigned twice. No cluster
+/// creates that many registries, upstreams or tokens in a second, on average.
 const IDS_PER_SECOND: u64 = 10;
-/// How many ids a raft group that is restored from a backup skips, in addition to `IDS_PER_SECOND` for each second of
-/// the backup's age. This margin covers bursts of new ids, and a clock that is behind.
+/// How many ids a restore skips in addition to `IDS_PER_SECOND` for each second of the backup's age. This margin covers
+/// bursts of new ids, and a clock that is behind.
 const ID_GAP: u64 = 10_000;
 
 /// Why the restore failed.
@@ -105,8 +105,8 @@ pub fn is_unused(directory: &Path) -> io::Result<bool> {
     Ok(names(directory)?.iter().all(|name| name == "lost+found" || is_leftover(name)))
 }
 
-/// Whether an interrupted restore may have left a file of this name. The directory of a real node is not mistaken for
-/// leftovers, because it also has a marker file and a state file, which this function rejects.
+/// Whether an interrupted restore may have left a file of this name. Returns `false` for the marker file and the state
+/// file, so the data directory of a real node is never mistaken for leftovers.
 fn is_leftover(name: &str) -> bool {
     let is_part = |of| name.starts_with(of) && name.ends_with(PART_SUFFIX);
     [SNAPSHOT_FILE, LOG_FILE].contains(&name) || [SNAPSHOT_FILE, LOG_FILE, MARKER_FILE].into_iter().any(is_part)
@@ -126,10 +126,9 @@ fn check(mut rows: Reader) -> io::Result<LogId> {
     Ok(applied)
 }
 
-/// The raft log position at which a group that is restored from a backup begins. It is beyond every log index that the
-/// old group can have reached since the backup. So clients that have seen such an index reload everything, and no lease
-/// token (a log index) is granted twice. The position is derived from the clock, so that it is also beyond those of
-/// groups that were restored earlier.
+/// The position at which the raft log begins after a restore from a backup. It is beyond every log index of the old
+/// group. So clients that remember an old index reload everything, and no lease token (a log index) is granted twice.
+/// The position is derived from the clock, so it is also beyond the indexes of earlier restores.
 fn first_position(applied: LogId, now: Timestamp) -> LogId {
     let by_clock = now.0.saturating_mul(REVISIONS_PER_MILLISECOND);
     let is_plausible = by_clock > applied.index.max(RESTORE_GAP);
@@ -140,9 +139,9 @@ fn first_position(applied: LogId, now: Timestamp) -> LogId {
 /// the table.
 fn restored_value(key: &[u8], value: Vec<u8>, now: Timestamp) -> io::Result<Option<Vec<u8>>> {
     match key.first_chunk().and_then(|id| Table::from_id(u16::from_be_bytes(*id))) {
-        // The sessions of gateways and their download leases are not restored. A gateway that still runs would keep its
-        // restored session alive. The leases that it has released since the backup would then never end, and would
-        // block other gateways.
+        // The sessions (registrations) of gateways and their download leases are not restored. A running gateway would
+        // keep its restored session alive. Leases released since the backup would then never end, and would block other
+        // gateways.
         Some(Table::Sessions | Table::Leases) => Ok(None),
         Some(Table::Counters) => {
             let counters = Counters::decode(&value).map_err(|error| damaged(error.to_string()))?;

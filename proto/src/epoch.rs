@@ -1,5 +1,6 @@
-//! Counters derived from the raft log index. Revisions and epochs detect results that a cache invalidation has
-//! outdated. Fencing tokens detect writes of a gateway that has lost its download lease.
+//! Counters derived from the raft log index. Revisions and epochs (the revisions of cache invalidations) detect
+//! downloads that began before an invalidation. Fencing tokens detect writes of a gateway that has lost its download
+//! lease.
 
 use std::fmt;
 

@@ -48,7 +48,8 @@ pub const RULE_NOTE_MAX: usize = 512;
 pub const WEB_URL_MAX: usize = 255;
 /// Most identity providers by default: a company has a few CI systems and a few dozen clusters.
 pub const IDENTITY_PROVIDERS_MAX: usize = 100;
-/// Most JWT claims that one rule may check when it maps CI tokens to a role. A GitLab token has about forty claims.
+/// A rule maps CI tokens to a role by their JWT claims, and may check at most this many claims. A GitLab token has
+/// about forty claims.
 pub const CLAIMS_PER_RULE_MAX: usize = 20;
 /// Most cache entries (tags, manifests and blobs) that one group may have. That is about 200,000 images.
 pub const ENTRIES_PER_GROUP: u64 = 2_000_000;
@@ -61,11 +62,11 @@ pub const REQUESTS_PER_CLIENT: usize = 10_000;
 /// Most rows that one raft command examines when a large removal is split into several commands. Each then takes only a
 /// few milliseconds on every raft member, and other commands can run in between.
 pub const REMOVAL_STEP: usize = 1000;
-/// Minimum time between two updates of an image's last-use time. A store that evicts unused images quickly uses a
-/// shorter interval. One update writes about twenty small rows, and cleanup policies only need a precision of days.
+/// Minimum time between two updates of an image's last-use time. The interval is shorter if the store keeps unused
+/// images only briefly. One update writes about twenty small rows, and cleanup policies only need a precision of days.
 pub const LAST_USED_INTERVAL: Duration = Duration::from_hours(1);
-/// Most rows with last-use times that one usage report of a gateway writes. That takes some tens of milliseconds on
-/// every raft member. The remaining rows are written with the next report.
+/// A gateway's usage report updates the last-use time in at most this many rows. That takes some tens of milliseconds
+/// on every raft member. The remaining rows are written with the next report.
 pub const LAST_USED_ROWS_PER_REPORT: usize = 20_000;
 /// How long a JWT signing key is kept after it has stopped signing new tokens. Tokens that it signed live for an hour
 /// at most.
@@ -74,13 +75,13 @@ pub const SIGNING_KEY_KEPT: Duration = Duration::from_hours(24);
 /// further than anyone pages by hand. GitLab stops at 50,000.
 pub const ENTRIES_SCAN_MAX: usize = 100_000;
 
-/// Most rows that the statistics by image keep for one day, at some 150 bytes each. There is one row for each
+/// The daily limit on rows in the per-image statistics. A row takes some 150 bytes. There is one row for each
 /// combination of image, tag and account. One group gets at most half of the rows, which is enough for a hundred
 /// projects with a hundred images each. Further pulls are summed in one row per registry.
 pub const IMAGE_ROWS_MAX: u64 = 20_000;
-/// Most rows for one day in each statistics series other than that of images: the totals by registry and upstream, the
-/// counts by account, the counts by rule, and the refused images. One group gets at most half of the rows. Further
-/// counts are recorded without their upstream, account or rule.
+/// The daily limit on rows for each kind of statistic, except the per-image one. The kinds are the totals by registry
+/// and upstream, the counts by account, the counts by rule, and the refused images. One group gets at most half of the
+/// rows. Further counts are recorded without their upstream, account or rule.
 pub const SERIES_ROWS_MAX: u64 = 5000;
 /// How many days statistics are kept by day, so that yearly use is visible.
 pub const STATISTICS_KEPT_DAYS: u32 = 400;
@@ -113,8 +114,9 @@ pub const SCAN_TIMEOUT: Duration = Duration::from_secs(10);
 pub const SAME_PULL: Duration = Duration::from_mins(1);
 /// How far back failed pulls are searched, when they are listed or a pull is diagnosed.
 pub const FAILURES_SHOWN_FOR: Duration = Duration::from_hours(24);
-/// Up to this age, a failed request counts as recent. Diagnoses count recent failures by cause. They also suggest one
-/// as the real cause if a client fell back from Roadstead to another registry, and printed only that registry's error.
+/// Up to this age, a failed request counts as recent. Diagnoses count recent failures by cause. A client may also fall
+/// back from Roadstead to another registry, and print only that registry's error. A diagnosis then suggests a recent
+/// failure as the real cause.
 pub const RECENT_FAILURE_AGE: Duration = Duration::from_hours(1);
 
 /// Largest manifest, cached or passed through. The spec asks registries to accept at least 4 MiB, and common registries
@@ -122,8 +124,8 @@ pub const RECENT_FAILURE_AGE: Duration = Duration::from_hours(1);
 pub const MANIFEST_MAX_BYTES: u64 = 4 * 1024 * 1024;
 /// Largest blob: 5 TiB, the largest object of Google Cloud Storage and of most S3 services.
 pub const BLOB_MAX_BYTES: u64 = 5 << 40;
-/// Largest blob whose size neither the upstream nor a manifest states: 512 GiB. This stops the download of a response
-/// that never ends.
+/// Largest blob of unknown size: 512 GiB. The size is unknown if neither the upstream nor a manifest states it. This
+/// stops the download of a response that never ends.
 pub const UNSIZED_BLOB_MAX_BYTES: u64 = 512 << 30;
 
 /// Longest request target (path and query) that is parsed. It leaves ample room for a repository name of 255
@@ -214,8 +216,8 @@ pub const RATE_WINDOW_MAX: Duration = Duration::from_hours(24);
 /// doubles each time.
 pub const RETRY_AFTER_DEFAULT: Duration = Duration::from_secs(5);
 
-/// A gateway tracks rate limits and circuit breakers for each combination of upstream registry and credentials. This is
-/// the most combinations that it keeps, which is more than any configuration has upstreams.
+/// A gateway tracks rate limits and circuit breakers for each combination of upstream registry and credentials. It
+/// keeps at most this many combinations. No configuration has that many upstreams.
 pub const SOURCES_IN_MEMORY: u64 = 10_000;
 /// Consecutive faults that open an upstream's circuit breaker. One pull retries three to five times by itself, so with
 /// a lower number a single client could open it.
@@ -258,15 +260,15 @@ pub const META_LOCAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a metadata read waits for the nearest raft member before it is also sent to the other members. That is far
 /// longer than a read takes (under a millisecond), and too short for a pulling client to notice.
 pub const META_HEDGE_AFTER: Duration = Duration::from_millis(50);
-/// Most hedged metadata calls, which are sent to all raft members at once, that may run at the same time. If all
-/// members are slow, more such calls would only add load.
+/// Most concurrent hedged calls to the metadata. A hedged call is sent to all raft members at once. If all members are
+/// slow, more such calls would only add load.
 pub const META_HEDGES_MAX: usize = 8;
 /// First pause before the metadata nodes are asked again after none could answer. Doubles each time.
 pub const META_RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Longest pause before the metadata nodes are asked again.
 pub const META_RETRY_PAUSE_MAX: Duration = Duration::from_millis(400);
-/// Lifetime of issued JWTs. Docker requests a new one by itself. Also limits how long a gateway that is disconnected
-/// from the metadata accepts a JWT whose token was revoked.
+/// Lifetime of issued JWTs. Docker requests a new one by itself. This also bounds the delay of a revocation: while a
+/// gateway is disconnected from the metadata, it still accepts the JWTs of a revoked token.
 pub const JWT_LIFETIME: Duration = Duration::from_mins(5);
 /// Lifetime of login tokens: JWTs that clients present as a password. Docker keeps a password until its pull ends.
 pub const LOGIN_TOKEN_LIFETIME: Duration = Duration::from_hours(1);
@@ -301,7 +303,7 @@ pub const CHECK_EVERY: Duration = Duration::from_mins(1);
 pub const SLOW_CHECK_EVERY: Duration = Duration::from_mins(10);
 /// Pause before a failed background write is tried again.
 pub const WORK_RETRY_PAUSE: Duration = Duration::from_secs(5);
-/// Longest pause of background work whose pauses grow with each failure.
+/// Upper limit of the back-off for failed background work. The pause grows with each failure.
 pub const WORK_RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// After a background fetch from an upstream has failed, requests do not trigger it again for this long. This applies
 /// to prefetches, shared layers and tag lists.

@@ -19,8 +19,8 @@ use crate::records::story::Step;
 /// The name of the HTTP header, and of the gRPC metadata key, that carries a [`TraceContext`].
 pub const TRACEPARENT: &str = "traceparent";
 
-/// Most diagnostic events that are kept for one request. A download may be resumed hundreds of times, so beyond this
-/// limit the events in the middle are dropped.
+/// The most diagnostic messages ("steps") that are kept for one request. A download may be resumed hundreds of times,
+/// so beyond this limit the messages in the middle are dropped.
 const STEPS_MAX: usize = 24;
 /// Most spans that an unsampled trace buffers until its request ends.
 const WAITING_SPANS_MAX: usize = 64;
@@ -118,7 +118,7 @@ pub struct SpanRecord {
     pub attributes: Vec<(&'static str, Value)>,
     /// The type of the error, if the span has failed.
     pub error: Option<&'static str>,
-    /// The diagnostic events of the request. Only the root span, which covers the whole request, has any.
+    /// The diagnostic messages that describe what happened during the request. Only the root span has any.
     pub steps: Vec<Step>,
 }
 
@@ -146,8 +146,8 @@ struct TraceState {
 #[derive(Debug, Clone)]
 pub struct Scope {
     trace: Trace,
-    /// Whether this work may add diagnostic events to the request's record. False for background work that the request
-    /// does not wait for.
+    /// Whether this work may add diagnostic messages to the request's record. False for background work that the
+    /// request does not wait for.
     has_steps: bool,
 }
 
@@ -161,7 +161,7 @@ impl Trace {
         exporter.is_sampled(trace, parent).then(|| Self::new(began, || (trace, parent, true)))
     }
 
-    /// The trace of a client's request that the sampler has not chosen.
+    /// Starts the trace of a client's request, for the case that the sampler has not chosen it.
     pub fn unsampled(began: Instant, parent: impl FnOnce() -> Option<TraceContext>) -> Self {
         Self::new(began, || {
             let parent = parent();
@@ -205,7 +205,7 @@ impl Trace {
         CURRENT.sync_scope(Some(Scope { trace: self.clone(), has_steps: true }), work)
     }
 
-    /// Removes and returns the diagnostic events that were recorded for the request so far.
+    /// Removes and returns the diagnostic messages that were recorded for the request so far.
     pub fn take_steps(&self) -> Vec<Step> {
         std::mem::take(&mut self.0.state.lock().steps)
     }
@@ -245,7 +245,7 @@ fn current() -> Option<Scope> {
     CURRENT.try_with(Clone::clone).ok().flatten()
 }
 
-/// Records a diagnostic event for the current request. Does nothing outside a request, or in background work.
+/// Records a diagnostic message for the current request. Does nothing outside a request, or in background work.
 pub fn step(step: impl FnOnce() -> Step) {
     let Some(Scope { trace, has_steps: true }) = current() else { return };
     let step = Step { after: trace.elapsed(), ..step() };
@@ -262,7 +262,7 @@ pub fn carried<F: Future>(work: F) -> TaskLocalFuture<Option<Scope>, F> {
 }
 
 /// Wraps a future that the current request starts but does not wait for. The future adds spans to the request's trace,
-/// but no diagnostic events to its record.
+/// but no diagnostic messages to its record.
 pub fn in_background<F: Future>(work: F) -> TaskLocalFuture<Option<Scope>, F> {
     let scope = current().filter(|scope| scope.trace.id().is_some());
     CURRENT.scope(scope.map(|scope| Scope { has_steps: false, ..scope }), work)

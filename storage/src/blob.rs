@@ -54,7 +54,7 @@ pub trait BlobStore: fmt::Debug + Send + Sync + 'static {
         self.get(key, size, range).await
     }
 
-    /// Whether a read from byte `at` would now be served by the local disk cache, and neither from memory nor from the
+    /// Whether a read from byte `at` would now be served by the local disk cache, rather than from memory or the
     /// bucket.
     fn reads_from_disk(&self, key: &ObjectKey, at: u64) -> bool {
         let _ = (key, at);

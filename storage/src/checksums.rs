@@ -154,8 +154,8 @@ impl ChecksumBuilder {
         Self { block_bytes, ..Self::with_key(self.key) }
     }
 
-    /// Returns how many bytes of the block at offset `at` have been hashed so far, and a function that checks a copy of
-    /// those bytes against their hash.
+    /// Returns two things for the block at offset `at`: how many of its bytes have been hashed so far, and a function
+    /// that checks a copy of those bytes against the hash.
     pub(crate) fn verifier(&self, at: u64) -> (usize, impl Fn(&[u8]) -> bool + use<>) {
         let finished = self.blocks.get((at / self.block_bytes) as usize).copied();
         let expected = finished.unwrap_or_else(|| checksum(&self.block));

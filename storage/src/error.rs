@@ -150,7 +150,8 @@ pub enum Damage {
 /// Why an operation was refused.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Rejection {
-    /// The stream that supplied the content of a `put` reported that the content does not match the object's digest.
+    /// The content of a `put` does not match the object's digest. The stream that supplied the content has reported
+    /// this.
     #[error(transparent)]
     Digest(#[from] Box<DigestMismatch>),
     /// The body of a put is longer than the largest allowed blob.
@@ -236,7 +237,7 @@ fn find_mismatch(error: &(dyn std::error::Error + 'static)) -> Option<Box<Digest
     })
 }
 
-/// The error for callers that wait for a task that was aborted. It is reported as an outage, so that they do not
+/// The error that waiting callers get if their task was aborted. It is reported as an outage, so that they do not
 /// conclude that the object is missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the task was aborted: the process is stopping, or the task panicked")]

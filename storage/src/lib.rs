@@ -1,5 +1,7 @@
 //! Storage of content-addressed blobs.
 //!
+//! A call from the gateway passes through these layers from top to bottom. The "metered" layers only record metrics.
+//!
 //! ```text
 //!  gateway ──► dyn BlobStore
 //!              ┌────────────────────────────────────────────────────────────┐

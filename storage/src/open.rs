@@ -1,5 +1,7 @@
 //! Builds the storage stack:
 //!
+//! Each line is a layer and its job. A layer wraps the more indented one below it.
+//!
 //! ```text
 //! metered "store"        counts all calls, including memory hits
 //!   memory tier          chunks in memory; loads each chunk once for all concurrent readers, from the disk tier if that has it

@@ -1,5 +1,7 @@
 //! The names of objects in the store. All paths are built and parsed in this file.
 //!
+//! Each line shows a path in the store, and what is stored there.
+//!
 //! ```text
 //! sha256/<hex>.<token>        the content
 //! sha256/<hex>.<token>.sums   its checksums, if it is larger than one chunk
@@ -156,7 +158,7 @@ pub(crate) fn parse_backup_part(path: &Path) -> Option<BackupPart> {
     (part.to_string() == path.as_ref()).then_some(part)
 }
 
-/// The folder with one file for each running multipart upload, which records the upload's id.
+/// The folder that records the ids of running multipart uploads, one file for each.
 pub(crate) const UPLOADS: &str = "uploads";
 
 /// The path of the record of a running multipart upload. It contains a hash of the upload's id, because a key can have

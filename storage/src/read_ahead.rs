@@ -19,8 +19,8 @@ use crate::memory_use::read_budget::ReadBudgetShare;
 /// A byte range is requested again if it takes this many times as long as the median of the other ranges in the queue.
 /// Its connection has then probably lost packets early, and would stay slow.
 const LAG_FACTOR: u32 = 3;
-/// How often the running range requests are checked for being much slower than the others. A shorter delay is not worth
-/// a new connection.
+/// The interval of the check for range requests that are much slower than the others. A request that lags by less than
+/// this is not worth a new connection.
 const LAG_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// Bytes in order. The stream ends after an error.
@@ -43,7 +43,7 @@ pub trait RangeSource<E>: Send + Sync {
     }
 }
 
-/// The state of the read of one range, shared by the task that reads it and the consumer of its bytes.
+/// The progress of reading one byte range. It is shared between the reading task and the consumer of the bytes.
 #[derive(Debug, Default)]
 pub struct RangeRead {
     lags: Notify,
@@ -134,7 +134,7 @@ impl<T> Drop for RunningRange<T> {
 #[derive(Debug)]
 pub struct ReadAhead<T> {
     running: VecDeque<RunningRange<T>>,
-    /// How long the read of the most recently consumed range took.
+    /// How long it took to read the range that was consumed last.
     last_took: Option<Duration>,
 }
 

@@ -14,8 +14,8 @@ use roadstead_proto::cache::entry::ObjectKey;
 use crate::checksums::ChecksumBuilder;
 use crate::free_space::FreeSpaceFloor;
 
-/// The block size in which readers verify a temporary file, and so the least that they read at once. At this size, the
-/// checksums take 1 MB of memory for each GB.
+/// Readers verify a temporary file in blocks of this size, so they never read less at once. At this size, the checksums
+/// take 1 MB of memory for each GB.
 const READ_BLOCK_BYTES: usize = 16 * 1024;
 
 /// Read access to a `TempFile` while it is written. Any process that can write to the store's directory can change the

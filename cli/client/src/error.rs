@@ -15,7 +15,7 @@ use crate::password;
 pub enum InputError {
     #[error(transparent)]
     Password(#[from] password::PasswordError),
-    /// An error type that is specific to one command, and is defined in the module of that command.
+    /// Wraps the error type of a single command. Each such type is defined in its command's module.
     #[error(transparent)]
     Command(Box<dyn std::error::Error + Send + Sync>),
     /// An `update` command was run without any flag that changes a setting.
@@ -58,7 +58,7 @@ pub enum ClientError {
     Api(#[from] ApiError),
     #[error(transparent)]
     Find(#[from] FindError),
-    /// An error type that is specific to one command, and is defined in the module of that command.
+    /// Wraps the error type of a single command. Each such type is defined in its command's module.
     #[error(transparent)]
     Command(Box<dyn std::error::Error + Send + Sync>),
     #[error(transparent)]

@@ -55,7 +55,7 @@ pub(super) async fn identify<T: Named>(api: &Api, name: &str) -> Result<Identifi
 }
 
 /// Fetches the registry that `--registry` names. Without that flag, returns registry 1, which the server creates on its
-/// first start, or else the only registry that the caller can see.
+/// first start. If that is not available and the caller can see exactly one registry, returns that one.
 pub(super) async fn registry(api: &Api, name: Option<&str>) -> Result<Received<FullRegistry>, ClientError> {
     if let Some(name) = name {
         return find(api, name).await;

@@ -129,8 +129,8 @@ impl Names {
         self.upstreams.contains_key(&id).then(|| self.upstream(id))
     }
 
-    /// Converts columns whose cell functions need a `Names` into plain columns, by capturing `self`. The functions that
-    /// render tables take only plain columns.
+    /// Converts columns that need a `Names` argument into plain columns, by capturing `self`. The table renderers take
+    /// only plain columns.
     pub(super) fn columns<T>(&self, columns: &[NamedColumn<T>]) -> Vec<(&'static str, impl Fn(&T) -> String)> {
         columns.iter().map(|&(head, text)| (head, move |item: &T| text(item, self))).collect()
     }
@@ -146,8 +146,8 @@ pub(super) fn name(labels: &HashMap<u64, Label>, id: u64) -> String {
     let Some(label) = labels.get(&id) else { return cell(id) };
     // Commands read digits as an ID, so a numeric name is always qualified with its group.
     let name = if label.name.parse::<u64>().is_ok() { label.with_group() } else { label.to_string() };
-    // The ID is printed instead of a name that other commands would misread. That is a name that begins with `-`, like
-    // an option, or a qualified name such as `team-a/hub` that is also the plain name of another object.
+    // The ID is printed if other commands would misread the name. This happens in two cases: the name begins with `-`,
+    // like an option, or its qualified form (`team-a/hub`) equals the plain name of another object.
     let is_taken = name != label.name && labels.values().any(|other| other.name == name);
     if is_taken || name.starts_with('-') { cell(id) } else { shown(&name) }
 }

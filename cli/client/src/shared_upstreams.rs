@@ -8,8 +8,8 @@ use crate::error::{ClientError, FindError};
 use crate::find::{Identified, Named as _, identify};
 use crate::names::{self, Names};
 
-/// Lists the upstreams that other groups share with the caller's group: the ID, the name and the path of the owning
-/// group. Empty for an admin, who has full access to all upstreams.
+/// Lists the upstreams that other groups share with the caller's group. Each item is the upstream's ID, its name and
+/// the path of its group. Empty for an admin, because admins have full access to all upstreams.
 pub(super) async fn of_other_groups(api: &Api) -> Result<Vec<(u64, String, String)>, ClientError> {
     let caller = api.call("find the token's group", v1::WHOAMI).await?;
     if caller.role == Role::Admin {
@@ -31,8 +31,8 @@ pub(super) async fn own_upstream(api: &Api, name: &str) -> Result<Identified, Cl
     }
 }
 
-/// Builds a note for the user that lists the upstreams shared by other groups, whose caches the caller can neither list
-/// nor delete. Empty if there are none.
+/// Builds a note for the user that lists the upstreams shared by other groups. The caller can neither list nor delete
+/// their caches. Empty if there are no such upstreams.
 pub(super) async fn note(api: &Api) -> Result<String, ClientError> {
     let shared = of_other_groups(api).await?;
     let shared: Vec<String> = shared.iter().map(|(_, name, group)| format!("`{name}` of group `{group}`")).collect();

@@ -1,5 +1,5 @@
-//! What the commands, the Terraform provider and the servers share: text forms of values, private files, and the
-//! connection to a server.
+//! Code shared by the commands, the Terraform provider and the servers: parsing and formatting of values, private
+//! files, and the connection to a server.
 
 pub mod api;
 pub mod arguments;

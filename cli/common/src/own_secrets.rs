@@ -64,8 +64,8 @@ pub fn is_own_variable(name: &str) -> bool {
     name.starts_with(PREFIX) || VARIABLES.iter().chain(&PROXY_VARIABLES).any(|own| *own == name)
 }
 
-/// Returns the values of those secret environment variables, such as `ROADSTEAD_ADMIN_TOKEN`, that are set for this
-/// process.
+/// Returns the values of Roadstead's secret environment variables, such as `ROADSTEAD_ADMIN_TOKEN`. Unset variables are
+/// skipped.
 pub fn of_environment() -> impl Iterator<Item = Secret> {
     VARIABLES.into_iter().filter_map(|name| std::env::var(name).ok()).map(|value| Secret::new(value.trim()))
 }

@@ -40,8 +40,8 @@ pub fn read(path: &Path) -> io::Result<Option<PrivateFile>> {
     Ok(Some(PrivateFile { content: Secret::new(text.trim()), open_to_others }))
 }
 
-/// Restricts a secret file that other users could access to mode 0600. Returns a warning for the operator in either
-/// case: that the secret was exposed, or that the mode could not be changed.
+/// Sets the mode of a secret file to 0600, after it was found to be open to other users. Always returns a warning for
+/// the operator: either the secret was exposed, or the mode could not be changed.
 pub fn close(path: &Path) -> String {
     match fs::set_permissions(path, Permissions::from_mode(OWNER_ONLY)) {
         Ok(()) => format!(
@@ -53,7 +53,7 @@ pub fn close(path: &Path) -> String {
     }
 }
 
-/// The warning about a secret file that other users can read, with the command that corrects it.
+/// Builds the warning that other users can read a secret file. It includes a command to correct the permissions.
 pub fn exposed(path: &Path) -> String {
     format!(
         "other users of this machine can read or write {}; run: chmod 600 {}",
@@ -107,7 +107,8 @@ fn write(path: &Path, content: &str, mode: u32) -> io::Result<()> {
 
 fn write_partial(path: &Path, content: &str, mode: u32) -> io::Result<PathBuf> {
     let partial = path.with_extension("part");
-    // A temporary file that a crash left behind is removed and not reused, because it may have other permissions.
+    // A crash may have left a temporary file behind. It is removed and not reused, because it may have other
+    // permissions.
     match fs::remove_file(&partial) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}

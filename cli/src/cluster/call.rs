@@ -1,4 +1,4 @@
-//! The gRPC client with which `roadstead cluster` calls a raft node, and the errors that its failures map to.
+//! The gRPC client with which `roadstead cluster` calls a raft node, and its error type.
 
 use std::time::Duration;
 

@@ -83,8 +83,8 @@ pub(crate) fn obtain(
 ) -> Result<SecretKey, SecretKeyError> {
     if let Some(key) = read_with(private_file::read_own, path, environment)? {
         key.prove(stored)?;
-        // If other users could read the key file, its permissions are corrected and not only reported, because the file
-        // is in this server's own data directory.
+        // If other users could read the key file, its permissions are corrected. The server may do so, because the file
+        // is in its own data directory.
         let warning = key.warning.is_some().then(|| private_file::close(path));
         return Ok(SecretKey { warning, ..key });
     }

@@ -63,8 +63,8 @@ fn write(directory: &Path, registries: &[String], url: &Url) -> Result<(), Mirro
         let folder = directory.join(registry);
         replace(&folder, &content).map_err(|error| MirrorError::Write(folder, error))?;
     }
-    // Removes the `hosts.toml` files that this command once wrote for registries that are no longer listed. They remain
-    // if an earlier run was killed.
+    // If an earlier run was killed, its `hosts.toml` files are still there. This removes them for the registries that
+    // are no longer listed.
     remove_except(directory, registries).map_err(|error| MirrorError::Write(directory.to_owned(), error))
 }
 

@@ -100,7 +100,7 @@ pub(super) async fn check_removed(identity: Option<Identity>, flags: &Check) -> 
 
 /// Checks whether a rolling restart would lose the raft quorum, and if so returns a voter that is down. Kubernetes
 /// first restarts the pod with the highest number, whatever the state of the others, and continues once that pod is
-/// ready. The restart is therefore safe if the highest pod is one of those that are already down.
+/// ready. The restart is therefore safe if the highest pod is already down.
 fn blocking_voter(status: &StatusResponse) -> Option<u64> {
     let voters = || status.nodes.iter().filter(|node| node.voter);
     let is_down = |node: &&NodeStatus| matches!(node.role(), NodeRole::Unknown | NodeRole::Waiting | NodeRole::Stopped);
@@ -111,8 +111,8 @@ fn blocking_voter(status: &StatusResponse) -> Option<u64> {
 }
 
 /// Returns the first of `nodes` that is a member of a raft cluster. Returns `None` only if every node answers that it
-/// is in no cluster; an unreachable node gives an error. This keeps a node that lost its volume from initialising a
-/// second cluster while the others are unreachable.
+/// is in no cluster; an unreachable node gives an error. Otherwise a node could lose its volume and initialise a second
+/// cluster while the others are unreachable.
 async fn find_cluster(
     identity: Option<&Identity>,
     nodes: &[HostPort],

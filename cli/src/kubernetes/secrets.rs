@@ -76,7 +76,7 @@ pub(super) async fn create_missing(api: &ApiServer, flags: &Setup) -> Result<(),
     Ok(())
 }
 
-/// Reads a certificate through the API, because a pod cannot mount a Secret that it creates itself.
+/// Reads a certificate through the Kubernetes API. The pod cannot mount the Secret, because the pod itself creates it.
 pub(super) async fn identity(api: &ApiServer, name: &str) -> Result<Identity, SecretError> {
     let secret = api.get(Resource::Secret, name).await?.ok_or_else(|| SecretError::Missing(name.to_owned()))?;
     Ok(Identity::new(&IdentityPem {

@@ -1,4 +1,4 @@
-//! Whether a start prints the link that signs the operator in to the web interface.
+//! Decides whether the server prints a sign-in link for the web interface at start-up.
 
 use std::fs::File;
 use std::io;
@@ -13,8 +13,8 @@ use roadstead_ui::SignInLink;
 use crate::settings::Settings;
 use crate::settings::anonymous_pull::is_local;
 
-/// Creates a single-use admin sign-in link, but only on the first start, for a server that only this machine can reach,
-/// and if standard output is not logged. `stored` is the configuration before this start.
+/// Creates a single-use admin sign-in link if three conditions hold: this is the first start, only this machine can
+/// reach the server, and standard output is not logged. `stored` is the configuration before this start.
 pub(super) fn create(
     stored: &Configuration,
     settings: &Settings,

@@ -69,8 +69,8 @@ pub(crate) fn difference(configured: &[InitialUpstream], stored: &[&Upstream], k
     ))
 }
 
-/// Returns an extra sentence for the warning that a configured upstream differs from the stored one. The warning prints
-/// only name, URL, TTL and user name. If these are all equal, this sentence says whether the password or other settings
+/// Returns an extra sentence for the warning "this upstream differs from the stored one". That warning prints only
+/// name, URL, TTL and user name. If these are all equal, the extra sentence says whether the password or other settings
 /// differ.
 fn unlisted_difference(upstream: &InitialUpstream, stored: &[&Upstream], keyring: &Keyring) -> Option<String> {
     let configured = sealed(upstream, keyring).ok()?;

@@ -17,7 +17,7 @@ use super::first_start;
 use crate::settings::upstreams::InitialUpstream;
 use crate::settings::{RANDOM_TOKEN, Settings, is_random_token};
 
-/// The groups, registries and upstreams that the metadata holds after start-up, and the warnings that arose on the way.
+/// The groups, registries and upstreams in the metadata after start-up, and any warnings from setting them up.
 #[derive(Debug)]
 pub(crate) struct Configured {
     pub(crate) configuration: Configuration,
@@ -72,7 +72,7 @@ pub(crate) async fn configure(
     Ok(Configured { configuration, warnings })
 }
 
-/// Returns warnings about settings that refer to a registry, group or upstream that does not exist.
+/// Returns a warning for each setting that refers to a non-existent registry, group or upstream.
 pub(crate) fn settings_without_effect(settings: &Settings, configuration: &Configuration) -> Vec<String> {
     let Configuration { groups, registries, upstreams, .. } = configuration;
     let mirror = settings.mirror_registry().filter(|id| registries.iter().all(|registry| registry.id != *id));

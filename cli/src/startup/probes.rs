@@ -1,5 +1,5 @@
-//! Helpers for health probes: plain-text responses, a handler that answers "not ready" during start-up, and a listener
-//! that this handler later hands over to the real server.
+//! Helpers for health probes: plain-text responses, a temporary "not ready" handler for start-up, and a listener that
+//! is later handed over to the real server.
 
 use std::io;
 use std::net::SocketAddr;

@@ -22,15 +22,15 @@ fn raise_open_files() {
 }
 
 /// Turns off transparent huge pages, which mimalloc requests. A huge page stays resident while any part of it is in
-/// use, so a blob cache whose content keeps changing would take four times the memory.
+/// use. With huge pages, a constantly changing blob cache would therefore take four times the memory.
 fn disable_huge_pages() {
     // An error is ignored: either the kernel has no huge pages, or the process merely uses more memory.
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
-/// Sets up logging and the tokio runtime, and runs the server that the closure `role` starts until it ends. The first
-/// SIGTERM or SIGINT cancels the `CancellationToken` that is passed to `role`.
+/// Sets up logging and the tokio runtime, and then runs a server until it ends. The closure `role` starts that server.
+/// The first SIGTERM or SIGINT cancels the `CancellationToken` that is passed to `role`.
 pub(crate) fn run<F: Future<Output = Result<(), ServerError>>>(
     name: &'static str,
     log_format: LogFormat,

@@ -29,8 +29,8 @@ impl Failure {
         Self::new(format!("{attribute} {reason}")).about(attribute)
     }
 
-    /// Converts an error of the code that is shared with the command line, and replaces the flags in its message by
-    /// provider attributes.
+    /// Converts an error from code that the provider shares with the command line. Flag names in the message are
+    /// replaced by the matching provider attributes.
     pub(super) fn of_command(error: &(dyn std::error::Error + 'static)) -> Self {
         Self::new(FLAGS.iter().fold(sentence(error), |text, (flag, attribute)| text.replace(flag, attribute)))
     }

@@ -1,4 +1,4 @@
-//! The trait that each Terraform resource implements, and the client through which resources call the management API.
+//! The trait for Terraform resources, and their client for the management API.
 
 use std::time::Duration;
 
@@ -135,9 +135,8 @@ async fn with_retries<T, F: Future<Output = Result<T, ApiError>>>(
     attempt().await
 }
 
-/// Fails if the object to be created already exists. This is for objects that exist at most once, such as a registry's
-/// list of images to pre-download. The API would silently overwrite such an object, so the user has to import it
-/// instead.
+/// Fails if the object to be created already exists. This is for singletons, such as a registry's list of images to
+/// pre-download. The API would silently overwrite such an object, so the user has to import it instead.
 pub(super) async fn check_absent(resource: &dyn Resource, server: &Server<'_>, id: u64) -> Result<(), Failure> {
     match resource.read(server, id).await? {
         Some(_) => {

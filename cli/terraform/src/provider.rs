@@ -63,8 +63,8 @@ impl Provider {
         }
     }
 
-    /// Converts a resource state that another version of this provider wrote to the current schema. No real migration
-    /// is needed, because the versions differ only in optional attributes.
+    /// Upgrades a resource's state to the current schema, after another version of this provider has written it. No
+    /// real migration is needed, because the versions differ only in optional attributes.
     pub(super) async fn upgrade(self: Arc<Self>, request: UpgradeRequest) -> StateResponse {
         let upgraded = resources::find(&request.type_name).and_then(|resource| {
             let stored = serde_json::from_slice(&request.raw_state.unwrap_or_default().json);
@@ -176,8 +176,8 @@ impl Provider {
             return Ok(());
         };
         let config = decode(request.config.as_ref())?;
-        // The plan is validated a second time here. Values that `ignore_changes` keeps out of the plan appear in the
-        // configuration only during the apply.
+        // The plan is validated a second time here, because `ignore_changes` can hide values during planning. Those
+        // values appear in the configuration only during the apply.
         resource.check_plan(prior.as_ref(), &planned, &config)?;
         let settings = state::settings(&schema, &planned.known, &config.known);
         self.check_references(&schema, prior.as_ref(), &settings).await?;
@@ -201,7 +201,7 @@ impl Provider {
         changed.map(drop)
     }
 
-    /// Checks that the objects that a resource newly refers to by ID exist. The API's own 404 would not say which one
+    /// Checks that each newly referenced ID belongs to an existing object. The API's own 404 would not say which object
     /// is missing. Also, when a registry is created, the API would create a missing group instead of failing.
     async fn check_references(
         &self,

@@ -70,9 +70,9 @@ fn keeps(attribute: &Attribute, prior: &Object, config: &Object) -> bool {
     !prior.is_null() && attribute.is_same(prior, field(config, attribute.name))
 }
 
-/// Returns the attributes to send to the server. They are taken from the plan, because the configuration also has
-/// values that `ignore_changes` excludes. Only write-only values come from the configuration, because a plan never
-/// contains them.
+/// Returns the attributes to send to the server. They are taken from the plan, because the configuration also has the
+/// values excluded by `ignore_changes`. Write-only values are the exception: a plan never contains them, so they come
+/// from the configuration.
 pub(super) fn settings(schema: &Schema, planned: &Object, config: &Object) -> Object {
     let setting = |attribute: &Attribute| {
         let values = match attribute.source {

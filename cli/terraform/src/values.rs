@@ -11,8 +11,8 @@ use crate::messages::DynamicValue;
 /// A JSON object: either the attributes of a Terraform resource by name, or an object of the management API.
 pub(super) type Object = serde_json::Map<String, Value>;
 
-/// The attribute values of a Terraform block, split into those that are known and those that are unknown until the
-/// apply.
+/// The attribute values of a Terraform block. Known values are kept apart from values that stay unknown until
+/// `terraform apply`.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Values {
     pub(super) known: Object,

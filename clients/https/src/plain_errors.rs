@@ -1,7 +1,7 @@
 //! Rewrites the errors of the HTTP and TLS libraries for operators.
 
-/// Replacements in error texts, applied in order. The empty ones remove prefixes that the libraries add, and that say
-/// nothing about the cause.
+/// Replacements in error texts, applied in order. The libraries add some prefixes that say nothing about the cause. An
+/// empty replacement removes such a prefix.
 const REPLACEMENTS: [(&str, &str); 18] = [
     ("transport error: ", ""),
     ("HTTP error: ", ""),

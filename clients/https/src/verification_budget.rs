@@ -1,5 +1,5 @@
-//! Limits the work that webpki spends on one server's certificate chain to milliseconds. webpki's own limits (100
-//! signatures, 200,000 steps) let a hostile server block a thread that also serves pulls for seconds.
+//! Limits the verification of one server's certificate chain to a few milliseconds. With only webpki's own limits (100
+//! signatures, 200,000 steps), a hostile server could block a thread for seconds. That thread also serves pulls.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -1,5 +1,5 @@
-//! Verifies the certificate of a server. Normally webpki builds and checks its chain. A pinned certificate, one that is
-//! itself in the list of trusted certificates, needs no chain.
+//! Verifies the certificate of a server. Normally webpki builds and checks its chain. No chain is needed if the
+//! certificate is pinned, which means that it is itself in the list of trusted certificates.
 
 use std::sync::{Arc, LazyLock};
 
@@ -17,8 +17,8 @@ use crate::pem::Certificates;
 use crate::signatures::ALGORITHMS;
 use crate::verification_budget::{Budget, Budgeted};
 
-/// The limit on the size of a chain multiplied by the size of its name constraints, both in bytes. webpki compares each
-/// name with each constraint, so its work grows with this product.
+/// The limit on the product of two sizes in bytes: that of a certificate chain, and that of its name constraints.
+/// webpki compares each name with each constraint, so its work grows with this product.
 const NAME_COMPARISONS_MAX: usize = 8192 * 4096;
 
 /// The certificate authorities of the operating system. They are read once, and shared by all clients.

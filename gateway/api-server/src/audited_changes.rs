@@ -43,8 +43,8 @@ pub(super) fn tried(group: GroupId, stored: Option<(UpstreamId, &str)>, at: &Ori
     AuditedChange { values: Some(vec![target]), ..change("upstream.test", Some(id.0), Some(name), Some(group)) }
 }
 
-/// Lists the rules that a change adds and removes, as text for the audit log. Each text includes the message that the
-/// rule shows to clients, because a change may alter only that message, and the rule may be gone when the log is read.
+/// Lists the added and removed rules of a change, as text for the audit log. Each text includes the rule's message to
+/// clients. A change may alter only that message, and the rule may be gone when the log is read.
 pub(super) fn rule_changes(before: &[Rule], after: &[Rule]) -> Option<RuleChanges> {
     let only_warns = |rule: &Rule| rule.effect == Effect::Warn;
     RuleChanges::between(before, after, only_warns, |rule| {

@@ -21,8 +21,8 @@ use crate::audited_changes::{AuditedChange, rule_changes};
 /// Longest value in a record, in characters.
 const VALUE_MAX: usize = limits::DESCRIPTION_MAX;
 
-/// The settings of registries and upstreams that do not affect which clients get which images. The audit log marks a
-/// change of any other setting as affecting access.
+/// These settings of registries and upstreams have no effect on access to images. A change of any other setting is
+/// marked in the audit log as affecting access.
 const NO_ACCESS_FIELDS: [&str; 9] = [
     "description",
     "cache_validity_hours",
@@ -35,7 +35,7 @@ const NO_ACCESS_FIELDS: [&str; 9] = [
     "warm_up_every_hours",
 ];
 
-/// Whether a command of this kind can affect which clients get which images. [`complete`] refines the result if the old
+/// Whether a command of this kind can change the clients' access to images. [`complete`] refines the result if the old
 /// and new values are known.
 pub(super) fn may_change_access(command: &Command) -> bool {
     !matches!(
@@ -244,7 +244,8 @@ fn differences(old: &Value, new: &Value) -> Vec<FieldChange> {
     fields.into_iter().filter_map(difference).collect()
 }
 
-/// Formats `value` for an audit record. If a list is too long, only its items that are not in `other` are shown.
+/// Formats `value` for an audit record. If `value` is a list and is too long, the items that also occur in `other` are
+/// left out.
 fn text(value: &Value, other: &Value) -> Option<String> {
     let text = match (value, other) {
         (Value::Null, _) => return None,

@@ -169,7 +169,7 @@ impl Call {
         task.await.map_err(ApiError::internal)?
     }
 
-    /// The group whose limits apply to the caller's changes. `None` for admins, who are not limited.
+    /// Returns the caller's group, whose limits apply to configuration changes. `None` for admins, who are not limited.
     fn limited_group(&self) -> Option<GroupId> {
         (self.caller.role != Role::Admin).then_some(self.caller.group)
     }
@@ -340,8 +340,8 @@ impl Call {
         self.upstream(&self.configuration().await?, self.id())
     }
 
-    /// The API form of an upstream that the caller's group owns or uses. The user name is removed if the upstream
-    /// belongs to a group that the caller cannot see.
+    /// Converts an upstream to its API form. The caller's group must own or use the upstream. The user name is removed
+    /// if the caller cannot see the owning group.
     pub(super) fn shown_upstream(&self, upstream: &Upstream) -> api::Upstream {
         let shown = api::Upstream::from(upstream);
         if self.caller.can_see(upstream.group) { shown } else { api::Upstream { username: None, ..shown } }

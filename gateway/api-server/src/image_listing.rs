@@ -27,8 +27,8 @@ pub(super) struct ListedImage {
     pub(super) bytes: u64,
     pub(super) shared_bytes: u64,
     pub(super) pulls: u64,
-    /// Whether the time comes from a manifest, and the time at which the image was last used. The use of layers counts
-    /// only if no manifest is stored, because other images may share the layers.
+    /// The second field is when the image was last used. The first is true if that time comes from a manifest. The use
+    /// of layers counts only if no manifest is stored, because other images may share the layers.
     last_used: (bool, Timestamp),
     pub(super) is_hardened: bool,
     pub(super) is_replaceable: bool,
@@ -133,7 +133,7 @@ impl ImageListing {
         self.images.len() + self.manifests.len() + self.pull_rows
     }
 
-    /// The images with a manifest whose digest begins with `start`, each with one such digest.
+    /// Finds the manifests whose digest begins with `start`. Returns their images, each with one matching digest.
     pub(super) fn with_digest(&self, start: &str) -> HashMap<&ImageKey, Digest> {
         let first = self.manifests.partition_point(|(digest, _)| digest.to_string().as_str() < start);
         let rest = &self.manifests[first..];

@@ -21,8 +21,8 @@ const KEPT_ROWS_MAX: u64 = 1_000_000;
 /// A report that reads at most this many rows is cheap to compute. When its cached result expires, a request waits for
 /// a new result instead of getting the expired one.
 const CHEAP_ROWS_MAX: usize = 500;
-/// A report that took less than this to compute counts as quick. If the stored images have changed since a quick report
-/// was computed, a request waits for a new result instead of getting the outdated one.
+/// A report counts as quick if computing it took less than this. A cached quick report is not returned once the stored
+/// images have changed: the request waits for a new one.
 const SHORT_COUNT: Duration = Duration::from_millis(200);
 /// A result older than this is never returned, because it would mislead. The request waits for a new one.
 const EXPIRED_AGE_MAX: Duration = Duration::from_mins(15);

@@ -1,5 +1,5 @@
-//! Tries a proposed rule against past pulls. For a rule of an upstream, finds the pulls that it would have refused. For
-//! a rule of a registry, finds the pulls that it would have applied to.
+//! Tries a proposed rule against past pulls. For an upstream's rule, the result lists the pulls that the rule would
+//! have refused. For a registry's rule, it lists all pulls that the rule would have matched.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
@@ -44,7 +44,7 @@ impl RuleTrialReport {
         let [current, proposed] = [&upstream.settings, &proposed].map(|settings| settings.policy());
         let applies = move |image: &PulledImage, _: &str| {
             let allows = |policy: &UpstreamPolicy| policy.decide(&image.repository, image.tag.as_ref()).allowed;
-            // A pull that the current rules already refuse does not count as an effect of the new rule.
+            // A pull counts as an effect of the new rule only if the current rules allow it.
             allows(&current) && !allows(&proposed)
         };
         Ok(Self::empty(Some(upstream.id), Box::new(applies)))
@@ -84,8 +84,8 @@ impl RuleTrialReport {
 
     pub async fn add(&mut self, week: WeekOfPulls) {
         self.is_complete &= week.is_complete;
-        // Tag lookups count as well as pulls, because the rule also applies to a client that has the image and only
-        // looks up its tag.
+        // Tag lookups count as well as pulls. A client that already has the image only looks up its tag, but the rule
+        // applies to that request too.
         for AccountPulls { image, account, counts, .. } in week.pulls.into_iter().chain(week.lookups) {
             if self.upstream.is_some_and(|upstream| upstream != image.upstream) {
                 continue;

@@ -174,8 +174,8 @@ impl Common {
     }
 }
 
-/// Builds a query that returns only the used space of a region's object store. The response normally also lists the
-/// objects that await deletion since the revision `after`. The highest value keeps that list empty.
+/// Builds a query for the used space of a region's object store. The response can also list objects that were marked
+/// for deletion after the revision `after`. Setting `after` to the maximum keeps that list empty.
 pub(crate) fn usage_query(region: RegionId) -> StorageQuery {
     StorageQuery { region, after: Revision(u64::MAX - 1) }
 }

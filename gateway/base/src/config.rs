@@ -19,8 +19,8 @@ use crate::headers::loopback_trust::is_local;
 /// If the size of a blob is known, the client gets its response headers after at most this time. containerd gives up
 /// after 30 s without headers.
 const HEADER_DEADLINE: Duration = Duration::from_secs(10);
-/// How long to wait for an upstream that is itself a proxy and sends nothing until it has downloaded the whole layer.
-/// At 10 MB/s, this is enough for 18 GB.
+/// Some upstreams are proxies, and send nothing until they have downloaded the whole layer. This is how long to wait
+/// for them. At 10 MB/s, it is enough for 18 GB.
 const PREPARATION_MAX: Duration = Duration::from_mins(30);
 /// A download that is buffered only in memory can advance only as fast as its slowest reader. This is how long it waits
 /// for a stalled reader before it continues without that reader.
@@ -30,8 +30,8 @@ const SPOOL_STANDSTILL: Duration = Duration::from_secs(30);
 /// than a healthy upstream takes to send its next bytes, and shorter than a connection timeout.
 const TAKEOVER_AFTER: Duration = Duration::from_secs(3);
 
-/// The age from which an unreferenced object is deleted. It is longer than any download takes, so that the object of a
-/// running download is not mistaken for one that a crashed process left behind.
+/// An unreferenced object is deleted once it is this old. No download takes this long, so the object of a running
+/// download is not mistaken for the leftover of a crash.
 const UNKNOWN_AFTER: Duration = Duration::from_hours(24);
 
 /// The value of an environment variable, unless it is empty.
@@ -67,8 +67,8 @@ pub struct Config {
     /// The virtual registry that serves pulls whose path selects no registry. Docker and containerd send such paths to
     /// a mirror.
     pub mirror_registry: Option<RegistryId>,
-    /// The directory for the temporary files that buffer downloads which are too large for memory. These files have no
-    /// name in the directory.
+    /// The directory for temporary files. A download is buffered in such a file if it is too large for memory. The
+    /// files are unlinked, so they do not appear in the directory.
     pub spool_dir: PathBuf,
     /// Directory for audit records that are not in the object store yet. No other gateway may use it.
     pub audit_dir: PathBuf,
@@ -154,8 +154,8 @@ pub struct Timeouts {
     pub headers: Duration,
     /// How long a download that is buffered only in memory waits for a stalled reader.
     pub standstill: Duration,
-    /// How long gateways wait for another gateway whose download receives nothing from the upstream. After this time,
-    /// they ask the upstream themselves.
+    /// If another gateway's download receives nothing from the upstream for this long, the waiting gateways ask the
+    /// upstream themselves.
     pub takeover: Duration,
     /// First pause before a broken body is resumed; doubles after each attempt without progress.
     pub resume_pause: Duration,
@@ -185,7 +185,8 @@ pub struct SpaceSettings {
     /// Images that are exempt from eviction. The exemption holds only while their group stays within its share of the
     /// object store.
     pub protected_images: Vec<ProtectedImages>,
-    /// Age from which an object that nothing refers to is deleted, and how often the store is searched for such objects.
+    /// An unreferenced object is deleted once it is this old. This is also the interval between searches for such
+    /// objects.
     pub unknown_after: Duration,
 }
 

@@ -139,8 +139,8 @@ fn advice(is_led: bool, network: &IpNet) -> String {
 }
 
 impl ForbiddenAddress {
-    /// Records that a server outside the forbidden network pointed to this address, by a redirect or a token realm. The
-    /// error message then does not suggest allowing the network, because that would not help.
+    /// Marks that a redirect or a token realm led to this forbidden address, and that it came from a server outside the
+    /// forbidden network. The error message then does not suggest allowing the network, because that would not help.
     pub fn led(self) -> Self {
         Self { is_led: true, ..self }
     }

@@ -23,7 +23,8 @@ pub enum TimeSource {
     Bucket,
 }
 
-/// The clock of this machine, and the last reading of the clock that it is compared with.
+/// This machine's clock, together with the time that a remote server last reported. The two are compared to detect a
+/// wrong local clock.
 pub struct ReferenceClock {
     own: Arc<dyn Clock>,
     /// The last reading, with the kind and the name of the server that sent it.

@@ -41,8 +41,8 @@ const PENDING_MAX: usize = 1000;
 
 pub struct HeldImages {
     warm_up: Arc<WarmUp>,
-    /// The tags whose background download was started recently, so that not every pull starts one. The key is the
-    /// served manifest and the newest digest of the tag.
+    /// Remembers recently started background downloads, so that not every pull starts one. The key consists of the
+    /// served manifest and the tag's newest digest.
     started: Remembered<(EntryRef, Option<Digest>), ()>,
     pending: ConcurrencyLimits<GroupId>,
     running: ConcurrencyLimits<GroupId>,

@@ -27,7 +27,8 @@ use roadstead_proto::{limits, trace};
 use crate::fetch::error::FetchError;
 use crate::resolve::{Resolved, Resolver};
 
-/// How long the tags that have pointed to a manifest are cached. They are always read again before a pull is refused.
+/// The gateway caches which tags have pointed to a manifest, for this long. It always reads them again before it
+/// refuses a pull.
 const TAGS_VALIDITY: Duration = Duration::from_mins(10);
 /// Before a pull by digest is refused because the image is too new, the gateway waits this long and reads the
 /// manifest's tags again. A tag that was just served with this manifest may not be in the metadata yet.
@@ -46,11 +47,11 @@ pub struct PinsAndCooldowns {
 #[derive(Debug)]
 pub struct Served {
     pub resolved: Resolved,
-    /// Whether a rule selected this manifest instead of the one that the tag currently points to at the upstream. The
-    /// rule either pins the tag, or withholds images that are too new.
+    /// Whether a rule selected this manifest instead of the tag's current manifest at the upstream. The rule either
+    /// pins the tag, or withholds images that are too new.
     pub is_selected: bool,
-    /// A message for the client from the rule that applied: one that pins the tag, or one that demands a minimum image
-    /// age but has let a newer image through.
+    /// A message for the client from a registry rule. Either the rule pins the tag, or it demands a minimum image age
+    /// but has let a newer image through.
     pub notice: Option<Notice>,
 }
 
@@ -146,8 +147,8 @@ impl PinsAndCooldowns {
         self.select(permit, reference, self.resolver.manifest(permit, reference).await?).await
     }
 
-    /// Detects that the rule that pins this tag is meant for a different image of the same name, and returns `permit`
-    /// without that rule. This can happen because a pin names no upstream. It is assumed if the tag has pointed to the
+    /// Returns `permit` without the rule that pins this tag, if the rule is meant for a different image of the same
+    /// name. Such a mix-up is possible because a pin names no upstream. It is assumed if the tag has pointed to the
     /// pinned digest only at upstreams that this request does not use.
     pub async fn without_foreign_pin(&self, permit: &Permit, reference: &Reference) -> Option<Permit> {
         let tag = reference.tag()?;
@@ -185,9 +186,9 @@ impl PinsAndCooldowns {
         }
     }
 
-    /// Selects the manifest for a tag by the rules. If the selected digest is no longer cached or at the upstream, an
-    /// older digest of the tag is tried. A digest that is younger than the rule's minimum age is never used as that
-    /// substitute.
+    /// Selects the manifest for a tag by the rules. If the selected digest is gone from both the cache and the
+    /// upstream, an older digest of the tag is tried. A digest that is younger than the rule's minimum age is never
+    /// used as that substitute.
     async fn select_of_tag(&self, permit: &Permit, tag: &Tag, current: Resolved) -> Result<Served, ServeError> {
         let rules = permit.rules();
         let mut history = current.history.as_deref().unwrap_or_default().to_vec();

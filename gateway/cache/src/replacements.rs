@@ -1,4 +1,5 @@
-//! Requests by digest for a repository in which a rule replaces images with those of another repository.
+//! A rule can replace the images of one repository with those of another. This module handles requests by digest for
+//! such a repository.
 //!
 //! A client that got the replacement for a tag then requests the platform manifest, layers and signatures under the
 //! original name. Another client may pull the original image by its digest. A digest names the same bytes everywhere,
@@ -10,8 +11,8 @@ use roadstead_proto::image::digest::Digest;
 use crate::metadata_cache::MetadataCache;
 use crate::resolve::CauseOf;
 
-/// If a rule replaces the requested repository with another one that is known to have `digest`, returns the
-/// authorisation to pull from that one. Does no I/O.
+/// A rule can replace the requested repository with another one. If that one is known to have `digest`, this returns
+/// the authorisation to pull from it. Does no I/O.
 pub fn in_memory(metadata: &MetadataCache, permit: &Permit, digest: &Digest) -> Option<Permit> {
     permit.replacements().into_iter().find(|other| metadata.knows(other.registry(), other.repository(), digest))
 }

@@ -112,7 +112,7 @@ impl Snapshots {
     }
 
     /// Loads the configuration again. Fails if the result is older than `at_least` or than the current configuration.
-    /// That can happen because the metadata node that answers may lag behind the node that reported the change.
+    /// That can happen because one metadata node reports a change, and another, lagging node may answer this read.
     async fn reload(&self, at_least: Revision) -> Result<Revision, MetaError> {
         let configuration = self.meta.configuration(Consistency::Local).await?;
         let revision = configuration.revision;

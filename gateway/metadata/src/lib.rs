@@ -1,5 +1,5 @@
-//! The gateway's access to the cluster's metadata: a gRPC client for the raft nodes that hold it, and an in-memory copy
-//! of the configuration that is kept up to date.
+//! The gateway's access to the cluster's metadata: a gRPC client for the raft nodes, and an in-memory copy of the
+//! configuration that is kept up to date.
 
 pub mod configuration_watch;
 mod node_client;

@@ -1,4 +1,5 @@
-//! The keys of the JWTs that Roadstead issues: which one signs, and until when each one verifies.
+//! The keys for the JWTs that Roadstead issues. One key signs new JWTs, and older keys still verify until their JWTs
+//! have expired.
 
 use std::collections::HashMap;
 
@@ -15,7 +16,8 @@ use roadstead_base::secrets::jwt_crypto;
 /// Keys that sign and verify the JWTs that Roadstead issues.
 #[derive(Default)]
 pub struct SigningKeys {
-    /// The key that signs new JWTs: the newest one that has not been rotated out and that this gateway can decrypt.
+    /// The key that signs new JWTs. It is the newest key, not counting those that are rotated out or cannot be
+    /// decrypted by this gateway.
     current: Option<(SigningKeyId, EncodingKey)>,
     /// The ID of the newest key, even if this gateway cannot decrypt it and so cannot sign with it.
     newest: Option<SigningKeyId>,

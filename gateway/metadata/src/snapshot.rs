@@ -45,8 +45,8 @@ pub struct Snapshot {
     pub gitlab: Option<GitLabInstance>,
 }
 
-/// Tokens issued by Roadstead, indexed by hash for clients that present one, and by id for JWTs that were issued for
-/// one.
+/// Tokens issued by Roadstead. The index by hash finds a token presented by a client. The index by ID finds the token
+/// that a JWT was issued for.
 #[derive(Debug, Default)]
 pub struct TokenIndex {
     by_hash: HashMap<TokenHash, Arc<Token>>,
@@ -96,11 +96,11 @@ pub struct RegistryView {
     /// Whether any upstream of the registry has rules that allow or deny images, or claims some image names for itself
     /// alone.
     pub has_rules: bool,
-    /// For each remote registry that clients can name (such as `docker.io`), a view with only the upstream that serves
-    /// it.
+    /// Clients can name a remote registry, such as `docker.io`. For each such name, this holds a view with only the
+    /// upstream that serves it.
     pub namespaces: HashMap<Namespace, Arc<RegistryView>>,
-    /// The view for image names without a host, such as `team/app`. It leaves out the upstreams that are used only when
-    /// the name includes their host, as in `quay.io/team/app`. `None` if there are no such upstreams.
+    /// The view for image names without a host, such as `team/app`. It leaves out the upstreams that require their host
+    /// in the name, as in `quay.io/team/app`. `None` if no upstream requires that.
     without_host: Option<Arc<RegistryView>>,
 }
 
@@ -210,8 +210,8 @@ impl RegistryView {
         }
     }
 
-    /// Returns the registry host that the client named (`namespace`) if it restricts the pull to one upstream, and
-    /// `None` otherwise. `docker.io` is no restriction if only one upstream serves names without a host, and it is not
+    /// Returns `namespace`, the registry host named by the client, if it restricts the pull to one upstream.
+    /// `docker.io` is no restriction if only one upstream serves names without a host, and that upstream is not
     /// declared as a mirror of any registry. The client then evidently uses this registry as its Docker Hub mirror.
     pub fn limiting<'a>(&self, namespace: Option<&'a Namespace>) -> Option<&'a Namespace> {
         let is_implied = |namespace: &Namespace| {
@@ -300,9 +300,9 @@ fn labels<'a>(
 }
 
 impl Snapshot {
-    /// Splits an image name into host and repository, as a pull from this registry does. A host that is not well known
-    /// and that no upstream serves may be Roadstead's own. If it is followed by the path prefix of a Roadstead
-    /// registry, the host and that prefix are removed.
+    /// Splits an image name into host and repository, as a pull from this registry does. If the host is neither well
+    /// known nor served by an upstream, it may be Roadstead's own address. Such a host is removed if the path prefix of
+    /// a Roadstead registry follows it, and so is that prefix.
     pub fn locate(&self, view: &RegistryView, image: ImageReference) -> ImageReference {
         let may_be_own = view.limiting(image.namespace.as_ref()).is_some_and(|host| {
             !host.is_well_known() && self.registries.values().all(|any| !any.namespaces.contains_key(host))

@@ -87,8 +87,8 @@ impl RegistryMetrics {
         self.0.set_objects(registries.map(|(id, label)| (id.0, label, None)));
     }
 
-    /// Adds to the counters of what a registry has served. This takes a lock, so it is called from a background task
-    /// and not while a pull is answered.
+    /// Adds to a registry's counters of served content. This takes a lock, so it is called from a background task and
+    /// not while a pull is answered.
     pub fn served(&self, registry: RegistryId, pulls: u64, hits: u64, bytes: u64) {
         for (counter, value) in [(&PULLS, pulls), (&HITS, hits), (&BYTES, bytes)] {
             self.0.add(registry.0, counter, NO_LABELS, value);

@@ -27,8 +27,8 @@ const STORY_SEARCHES_MAX: usize = 4;
 /// Concurrent reports on usage. Each holds some weeks of statistics in memory.
 const USAGE_REPORTS_MAX: usize = 4;
 const USAGE_REPORTS_OF_A_GROUP_MAX: usize = 2;
-/// Limit on the images that API requests warm up (download before a client pulls them) at the same time. Each image
-/// needs several downloads.
+/// Maximum number of images that the API downloads at the same time ahead of their first pull. Each image needs several
+/// downloads.
 const WARM_UPS_MAX: usize = 64;
 const WARM_UPS_OF_A_GROUP_MAX: usize = 8;
 

@@ -72,8 +72,9 @@ pub(super) fn start(
     tasks
 }
 
-/// Creates the background tasks that record requests, whose work grows with the number of pulls. This function must not
-/// be inlined: its tasks are then compiled in this optimised crate, and not in the binary's unoptimised one.
+/// Creates the background tasks that record requests. Their work grows with the number of pulls, so they must be
+/// optimised. This function must therefore not be inlined into the binary's crate, which is compiled without
+/// optimisation.
 fn recording_tasks(services: &Services, audit: AuditTasks, stop: &CancellationToken) -> [BoxFuture<'static, ()>; 5] {
     // The statistics task stops after the audit log, because the audit writer still adds the last requests to the
     // statistics.

@@ -48,14 +48,14 @@ pub struct Gateway {
     task_inputs: TaskInputs,
     public: PublicHandler,
     certificate: Option<ServerCertificate>,
-    /// The peer listener, from which other gateways stream the blobs that this gateway is downloading.
+    /// The peer listener. Other gateways connect to it to stream this gateway's running blob downloads.
     peers: Option<Incoming>,
 }
 
 type Incoming = BoxStream<'static, io::Result<Box<dyn Connection>>>;
 
-/// How long start-up waits for the check that the object store does not belong to another cluster. The check is
-/// repeated in the background.
+/// At start-up, the gateway checks whether the object store belongs to another cluster. It waits this long for the
+/// result. The check is repeated in the background.
 const OWNER_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Gateway {

@@ -49,8 +49,8 @@ impl ProviderSignIn {
         self.flow.provider(&snapshot).ok().map(|provider| provider.settings.name.as_str().to_owned())
     }
 
-    /// Returns the provider's URL to redirect the browser to, and the state that the browser must keep until it returns
-    /// to `redirect_uri`.
+    /// Begins a sign-in. Returns the provider's URL, to which the browser is redirected, and the state of the sign-in.
+    /// The browser must keep that state until it returns to `redirect_uri`.
     pub async fn begin(&self, redirect_uri: String) -> Result<(Url, Attempt), SignInError> {
         let snapshot = self.snapshots.current();
         self.flow.begin(redirect_uri, &snapshot).await.inspect_err(log)

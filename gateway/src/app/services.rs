@@ -316,8 +316,8 @@ fn open_audit(
         format: SegmentFormat::new(keyring),
         space: Arc::clone(&space),
         sequence: random_number(),
-        // The audit log has to leave only half as much disk space free as images do, so that it can still be written
-        // when images have filled the disk.
+        // The audit log leaves half as much disk space free as cached images must. It can thus still be written when
+        // images have filled the disk.
         floor: FreeSpaceFloor(config.min_free_bytes / 2),
     };
     let opened = audit::open(

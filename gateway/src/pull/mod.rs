@@ -64,7 +64,7 @@ use roadstead_records::story::StoryLog;
 
 const LOGGED_PATH_MAX: usize = 600;
 
-/// The response header that repeats the registry that the client named, for example with `?ns=` (distribution
+/// A client can name a registry, for example with `?ns=`. This response header repeats that name (distribution
 /// specification, "Registry Proxying").
 const OCI_NAMESPACE: HeaderName = HeaderName::from_static("oci-namespace");
 
@@ -219,7 +219,7 @@ impl Puller {
         let is_missing = matches!(result, Err(PullError::Fetch { error: FetchError::NotFound, .. }));
         *other_out = OtherImage::of(pull, &permit, is_missing);
         let Some(namespace) = &pull.namespace else { return result };
-        // Errors are rendered here already, so that their responses get the `OCI-Namespace` header too.
+        // Errors are turned into responses at this point, so that they get the `OCI-Namespace` header too.
         let result = result.inspect_err(|error| story.fail(error));
         let mut response = result.unwrap_or_else(|error| error_response(&error, id));
         if let Ok(namespace) = HeaderValue::from_str(namespace.as_str()) {

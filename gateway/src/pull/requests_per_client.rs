@@ -10,8 +10,8 @@ use roadstead_base::limits::concurrency::{ClientKey, ConcurrencyLimits, RequestS
 
 use super::error::PullError;
 
-/// For each this many bytes of headers, a request counts as one more towards its client's limit. The headers stay in
-/// memory while the request waits.
+/// A request with large headers counts as several requests towards its client's limit: one more for every
+/// `HEADER_PART_BYTES` bytes. The headers stay in memory while the request waits.
 const HEADER_PART_BYTES: usize = 4 * 1024;
 /// The limit on unfinished requests for all clients together is this many times the limit for one client. As the total
 /// fills up, each client may have fewer, so that room remains for further clients.

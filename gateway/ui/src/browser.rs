@@ -14,8 +14,8 @@ use crate::format::LocalClock;
 
 /// The name of the cookie with the colour theme. In the browser, all cookie names have the prefix `roadstead-`.
 pub const THEME: &str = "theme";
-/// The name of the cookie with a message about the change that the previous request made. The next page shows the
-/// message once.
+/// The name of the cookie that carries a message to the next page, such as the confirmation of a change. That page
+/// shows the message once.
 pub const NOTICE: &str = "notice";
 /// The name of the cookie with the browser's time zone, in minutes east of UTC. `page.js` sets it.
 const ZONE: &str = "zone";

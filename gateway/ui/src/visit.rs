@@ -68,8 +68,8 @@ impl Visit {
         self.is_admin() || (self.is_maintainer() && self.caller.group_id == group)
     }
 
-    /// Whether an upstream belongs to another group, whose cached images the visitor may not see. Always false for an
-    /// admin.
+    /// Whether `upstream` belongs to another group than the visitor's. The visitor may then not see its cached images.
+    /// Always false for an admin.
     pub fn is_foreign(&self, upstream: &FullUpstream) -> bool {
         !self.is_admin() && upstream.common.group_id != self.caller.group_id
     }

@@ -291,9 +291,9 @@ pub async fn check_key(store: &ClusterObjects, keyring: &Keyring, backup: &Backu
 }
 
 /// Selects the backups to delete. `own` lists the complete backups that the current secret key decrypts, newest first.
-/// None is deleted for its age alone, so the last ones survive even if new backups keep failing. A backup that the key
-/// does not decrypt may belong to an earlier key. It is kept until `own` has newer backups from `KEPT_DAYS` different
-/// days.
+/// No backup is deleted for its age alone, so the last ones survive even if new backups keep failing. If the key does
+/// not decrypt a backup, that backup may belong to an earlier key. It is kept until `own` has newer backups from
+/// `KEPT_DAYS` different days.
 fn unneeded<'a>(backups: &'a [Backup], own: &[&Backup]) -> Vec<&'a Backup> {
     let mut last_of_days = own.to_vec();
     last_of_days.dedup_by_key(|backup| Day::of(backup.name.time()));

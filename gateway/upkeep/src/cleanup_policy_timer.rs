@@ -1,4 +1,4 @@
-//! Applies the age limits that the cleanup policies of the groups set.
+//! Deletes cached images according to the age limit in each group's cleanup policy.
 //!
 //! In each region, the gateway that has been in the cluster longest starts a cleanup when one is due, or when another
 //! region has begun one. The metadata store selects the images to delete. It spares those that a rule pins or holds
@@ -65,7 +65,8 @@ impl AgeLimits {
                 info!(group, "a cleanup waits until the bucket or an upstream confirms this gateway's clock");
                 continue;
             };
-            // Recent pulls are first reported to the metadata store, so that it does not take their images for unused.
+            // Recent pulls are first reported to the metadata store. Otherwise the cleanup would treat their images as
+            // unused.
             self.usage.send().await;
             let region = session.region().clone();
             let protected = self.protected.clone();

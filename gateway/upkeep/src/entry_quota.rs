@@ -1,7 +1,7 @@
 //! Keeps each group within its quota of cache entries (`entries_per_group`), which bounds the size of the metadata.
 //!
-//! The gateway that has been in the cluster longest removes the entries that were unused for longest. Every gateway
-//! stops recording new entries for a group that is far over its quota.
+//! The longest-running gateway of the cluster removes the least recently used entries. Every gateway stops recording
+//! new entries for a group that is far over its quota.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,11 +23,11 @@ use roadstead_cache::stored_objects::StoredObjects;
 
 use crate::metrics::UpkeepMetrics;
 
-/// Pause between two batches of removed cache entries, because each batch makes the gateways drop the metadata rows
-/// that they hold in memory. A million entries take a quarter of an hour.
+/// Pause between two batches when cache entries are removed. It is needed because each batch makes the gateways discard
+/// their in-memory copies of metadata rows. Removing a million entries takes a quarter of an hour.
 const STEP_PAUSE: Duration = Duration::from_secs(1);
-/// A group that is over its quota first loses the cache entries that were unused for this long. While that is not
-/// enough, the time is halved.
+/// If a group is over its quota, its cache entries are removed once they have been unused for this long. The time is
+/// halved repeatedly until enough entries are removed.
 const FIRST_ROUND_KEEPS: Duration = Duration::from_hours(32 * 24);
 /// No new cache entries are recorded for a group that has this many times its quota. Entries used in the last hour are
 /// never removed, so without this limit they could fill the disks of the metadata nodes.
@@ -43,7 +43,7 @@ pub struct EntryQuota {
     pub entries_per_group: u64,
 }
 
-/// The number of cache entries that count towards one group's quota, and the upstreams that they belong to.
+/// The number of cache entries that count towards one group's quota. Also lists the upstreams of these entries.
 #[derive(Default)]
 struct GroupEntries {
     count: u64,
@@ -84,8 +84,8 @@ impl EntryQuota {
         let counts: HashMap<_, _> = self.meta.entry_counts(Consistency::Local).await?.0.into_iter().collect();
         let mut of_groups = HashMap::<_, GroupEntries>::new();
         for upstream in &configuration.upstreams {
-            // A count is ignored if the upstream's whole cache was invalidated after it was taken, which changes
-            // `epoch`.
+            // An upstream's `epoch` changes when its whole cache is invalidated. A count from before that change is
+            // ignored.
             let count = counts.get(&upstream.id).filter(|count| count.epoch == upstream.epoch);
             for (group, cost) in count.into_iter().flat_map(|count| count.costs(upstream.group)) {
                 let entries = of_groups.entry(group).or_default();
@@ -134,8 +134,7 @@ impl EntryQuota {
     ) -> Result<(), MetaError> {
         let mut after = None;
         loop {
-            // Recent pulls are first reported to the metadata store, so that it does not take their cache entries for
-            // unused.
+            // Recent pulls are first reported to the metadata store. Otherwise their cache entries would look unused.
             self.usage.send().await;
             match self.meta.propose(Command::DropUnused { group, upstream, unused_since, after }).await? {
                 Outcome::UnusedDropped { next: Some(next) } => after = Some(next),

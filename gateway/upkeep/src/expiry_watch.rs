@@ -34,7 +34,8 @@ pub fn tokens(snapshot: &Snapshot) -> Vec<(Expiring, Timestamp)> {
     watched.collect()
 }
 
-/// The CA certificates of the upstreams that registries use, with their expiry. `includes` filters them.
+/// The CA certificates of upstreams, each with its expiry time. An upstream is left out if no registry uses it.
+/// `includes` filters the certificates.
 pub fn authorities(snapshot: &Snapshot, includes: impl Fn(&Expiring) -> bool) -> Vec<(Expiring, Timestamp)> {
     let upstreams: BTreeMap<_, _> = snapshot.upstreams().map(|view| (view.upstream.id, view)).collect();
     let watched = upstreams.into_values().filter_map(|view| {

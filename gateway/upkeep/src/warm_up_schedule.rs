@@ -29,8 +29,8 @@ const DUE_CHECK_EVERY: Duration = Duration::from_secs(10);
 /// each of a thousand registries.
 const RUNS_MAX: usize = 32;
 const RUNS_OF_A_GROUP_MAX: usize = 4;
-/// How long a finished warm-up still counts against the limit on concurrent ones. This slows down the saving of
-/// results, because each saved result makes all gateways reload the configuration.
+/// How long a finished warm-up (a scheduled download of images) still counts against the limit on concurrent ones. This
+/// slows down the saving of results, because each saved result makes all gateways reload the configuration.
 const PAUSE_AFTER_RUN: Duration = Duration::from_secs(1);
 /// Most failures of a warm-up that are logged. For a scheduled warm-up they are also saved in the configuration, which
 /// every gateway holds in memory.
@@ -57,8 +57,8 @@ struct LastWarmUp {
 
 impl LastWarmUp {
     fn is_current(&self, scheduled: &Scheduled) -> bool {
-        // A warm-up is not started again while the previous one is unfinished. One that is still queued thereby keeps
-        // its place.
+        // A scheduled download is not started again while the previous one is unfinished. So a queued download keeps
+        // its place in the queue.
         let is_due = self.task.is_finished() && self.began.elapsed() >= HOUR * scheduled.every_hours;
         self.scheduled.has_settings_of(scheduled) && !is_due
     }

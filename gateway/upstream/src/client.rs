@@ -146,8 +146,8 @@ impl UpstreamClient {
         self.exchange.check_address(url).await
     }
 
-    /// Whether a connection error for this URL could reveal something about a private network that the operator has
-    /// allowed for upstreams.
+    /// Whether a connection error for this URL could reveal details of a private network. This concerns the private
+    /// networks that the operator has allowed for upstreams.
     pub async fn reveals_network(&self, url: &UpstreamUrl) -> bool {
         self.exchange.reveals_network(url).await
     }
@@ -175,8 +175,8 @@ impl UpstreamClient {
         self.breakers.rate_budget(view).filter(|budget| budget.is_valid(self.clock.monotonic()))
     }
 
-    /// Whether the upstream's rate limit is so nearly reached that optional requests should be skipped, which leaves
-    /// the rest to the pulls of clients.
+    /// Whether the upstream's rate limit is nearly reached. Optional requests should then be skipped, to leave the rest
+    /// of the limit to the pulls of clients.
     pub fn is_rate_budget_low(&self, view: &UpstreamView) -> bool {
         self.breakers.rate_budget(view).is_some_and(|budget| budget.is_low(self.clock.monotonic()))
     }
@@ -315,8 +315,8 @@ impl UpstreamClient {
         ) {
             return false;
         }
-        // The extra connections are also closed at the registry's own host. Prefetches are counted for that host until
-        // it is known where the registry redirects blob requests to.
+        // Optional connections (parallel ranges, prefetches) are closed at the registry's own host too. Prefetches
+        // count towards that host until the target of the registry's blob redirects is known.
         let hosts = [url, &view.upstream.settings.url.api("")].map(|url| self.host(url).give_way(RANGES_PAUSE));
         let (pause, most) = match fault.retry_after() {
             Some(_) => (PAUSE_BEFORE_RETRY_AFTER, 1),

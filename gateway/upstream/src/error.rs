@@ -44,9 +44,9 @@ impl UpstreamMiss {
     }
 }
 
-/// An upstream's explicit refusal of an image, passed on to the client: a policy (412), a legal demand (451), a format
-/// that Roadstead does not serve, or an upstream that leads back to this Roadstead (508). It is a final answer and no outage: no other upstream is asked, and no cached
-/// copy is served.
+/// An upstream's explicit refusal of an image, passed on to the client. The cause is a policy (412), a legal demand
+/// (451), an unsupported format, or a request loop back to this Roadstead (508). It is a final answer and no outage: no
+/// other upstream is asked, and no cached copy is served.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpstreamDenial {
     /// The HTTP status that the pulling client receives.
@@ -91,7 +91,7 @@ pub enum UpstreamFault {
     /// The stored credentials cannot be decrypted.
     #[error("the stored credentials cannot be decrypted; {SEE_LOG}")]
     CredentialsSealed(String),
-    /// No new password could be obtained from the cloud or the password file, and the previous one has expired.
+    /// The password has expired, and no new one could be obtained from the cloud provider or the password file.
     #[error("{NOT_RENEWED}: {0}")]
     NotRenewed(String),
     /// The token realm is on a host that must not get the credentials.
@@ -353,7 +353,7 @@ pub fn transport_fault(error: ExchangeError) -> UpstreamFault {
 /// The beginning of the message of [`Unresolved`].
 pub(super) const UNRESOLVED: &str = "the host name does not resolve";
 
-/// Whether nothing was sent because the host name is unknown or resolves to an address that the network policy forbids.
+/// Whether nothing was sent because the host name is unknown, or because the network policy forbids its address.
 /// Responses to users must not distinguish the two, because that would reveal which names the internal network has.
 pub fn is_unresolvable_or_forbidden(fault: &UpstreamFault) -> bool {
     match fault {

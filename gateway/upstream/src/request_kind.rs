@@ -21,9 +21,9 @@ pub enum Purpose {
     /// A request that a pull cannot do without. Its failures count towards opening the circuit breaker.
     Pull,
     /// A request for a list or a signature. Only a 429 of the registry itself counts for the circuit breaker, because
-    /// registries that serve images correctly often fail these requests.
+    /// these requests often fail even at healthy registries.
     Optional,
-    /// A request that only saves work, and that docker and containerd do not send. No fault counts for the circuit
+    /// A request that only saves work. Docker and containerd do not send such requests. No fault counts for the circuit
     /// breaker, and the caller falls back to a standard request.
     Probe,
 }

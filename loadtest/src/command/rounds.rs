@@ -32,7 +32,8 @@ pub(super) struct Plan {
     pub(super) servers: Vec<Server>,
     /// The images named on the command line. Empty if the test uses synthetic images.
     pub(super) images: Vec<String>,
-    /// The shell commands from `--on`, each with the name of the scenario event at which it runs.
+    /// The shell commands from `--on`. Each has the name of its event, a timed action in the scenario such as an
+    /// outage.
     pub(super) commands: Vec<(String, String)>,
     pub(super) rounds: u32,
     /// Serves the synthetic images.
@@ -40,8 +41,8 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// A note for the report about each scenario event that did nothing, because no `--on` command was given for it.
-    /// Without the note, the report could show, for example, a failover that never happened.
+    /// Notes for the report about the scenario's timed actions (events) that did nothing for lack of an `--on` command.
+    /// Without the notes, the report could show, for example, a failover that never happened.
     pub(super) fn events_without_effect(&self) -> Vec<String> {
         let idle = self.scenario.events().filter(|event| {
             event.rebuild.is_none()
@@ -59,7 +60,7 @@ struct Turn<'a> {
     server: &'a Server,
     position: usize,
     upstream: Option<&'a Upstream>,
-    /// The synthetic images at the start of the stage, and after each event that rebuilds them.
+    /// All versions of the synthetic images: the initial one, and one for each rebuild that the scenario schedules.
     versions: &'a [ImageSet],
     stop: &'a CancellationToken,
 }
@@ -138,8 +139,8 @@ impl Turn<'_> {
         }
     }
 
-    /// Resets the upstream, and warms the cache: the images of each load with `warm` are pulled through each address of
-    /// the server.
+    /// Resets the upstream, and warms the cache: if a load (a group of simulated clients) has `warm` set, its images
+    /// are pulled through each address of the server.
     async fn prepare(&self, drivers: &mut Drivers, is_cold: bool) -> anyhow::Result<()> {
         if let Some(upstream) = self.upstream {
             // All versions of the images are pushed in advance, because another load driver may request a new tag

@@ -140,7 +140,7 @@ impl LoadArgs {
         load.max_p99 = self.max_p99.or(load.max_p99);
         load.verify &= !self.no_verify;
         if self.time.is_some() || self.pulls.is_some() {
-            // Scale the ramp-up and the times of the events to the new duration.
+            // Scale the ramp-up and the times of the scenario's scheduled actions (events) to the new duration.
             if let Some((new, old)) = self.time.zip(load.time).filter(|(_, old)| !old.0.is_zero()) {
                 let moments = load.events.iter_mut().map(|event| &mut event.at).chain([&mut load.ramp]);
                 for moment in moments {

@@ -16,8 +16,8 @@ pub struct ImageSet {
 }
 
 impl ImageSet {
-    /// The images at the start, and after each `rebuild` event, in the order of the scenario file. Blocks the thread
-    /// while it hashes all layers.
+    /// All versions of the images: the initial one, and one for each rebuild that the scenario file schedules, in the
+    /// file's order. Blocks the thread while it hashes all layers.
     pub fn versions(scenario: &Scenario, seed: u64) -> Vec<Self> {
         let mut versions = vec![Self::default().rebuilt(&scenario.images, seed, None)];
         for event in scenario.events().filter(|event| event.rebuild.is_some()) {

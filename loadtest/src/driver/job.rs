@@ -33,8 +33,8 @@ pub struct Job {
     pub work: Vec<Work>,
     /// The suffixes of image names (`:tag`), each with the time from which it is pulled. Sorted by time.
     pub tags: Vec<(Span, String)>,
-    /// The index of this load driver, out of `drivers`. It handles the simulated clients and pulls whose number modulo
-    /// `drivers` equals this index.
+    /// The index of this load driver, out of `drivers`. It handles simulated client or pull number `n` if `n % drivers`
+    /// equals this index.
     pub driver: u64,
     pub drivers: u64,
 }

@@ -54,7 +54,7 @@ pub enum ManifestError {
     Malformed(#[from] serde_json::Error),
     #[error("the answer is neither an image manifest nor an index")]
     NoImage,
-    /// An index without the requested platform.
+    /// The image index has no entry for the requested platform.
     #[error("the index has no image for the platform {0}")]
     NoSuchPlatform(Platform),
     /// Too many nested indexes.

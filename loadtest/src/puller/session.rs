@@ -125,7 +125,7 @@ pub struct Session {
     address: AtomicUsize,
     /// The `Authorization` header to send, by repository.
     authorizations: Mutex<HashMap<String, Option<HeaderValue>>>,
-    /// Used to simulate a bandwidth limit: the time at which a link of that speed would have delivered all bytes
+    /// Simulates a bandwidth limit. This is the time at which a link of that speed would have delivered all bytes
     /// received so far.
     link_free_at: Mutex<Instant>,
     /// For [`ClientKind::Layers`], the layers of each image, in the order in which they are requested next.
@@ -196,7 +196,8 @@ impl Session {
         Ok(response)
     }
 
-    /// Answers a challenge: with a token for the repository if it names a realm, and otherwise with the password.
+    /// Answers an authentication challenge. If the challenge names a token endpoint (realm), fetches a token for the
+    /// repository from there. Otherwise uses the password.
     async fn sign_in(&self, name: &ImageName, refusal: Response) -> Result<Option<HeaderValue>, PullError> {
         let challenge =
             refusal.headers().get(WWW_AUTHENTICATE).and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -213,7 +214,7 @@ impl Session {
             .extend_pairs(service)
             .append_pair("scope", &format!("repository:{}:pull", name.repository()));
         let kind = Kind::Token;
-        // If the registry uses TLS, the password is not sent to a token endpoint that does not.
+        // If the registry uses TLS, the password is sent only to a token endpoint that uses TLS too.
         let login = login.filter(|_| realm.scheme() == "https" || refusal.url().scheme() == "http");
         // Read the body of the 401 to its end, so that the connection can be reused.
         let _ = refusal.bytes().await;

@@ -53,7 +53,7 @@ impl Tally {
     }
 }
 
-/// The counts that all simulated clients of one load add to.
+/// The pull counts and latencies of one group of simulated clients. All clients of the group update them.
 #[derive(Clone, Debug, Default)]
 pub struct SharedTally(Arc<Mutex<Tally>>);
 

@@ -225,7 +225,7 @@ impl ImageBuilder {
         self
     }
 
-    /// Puts the layers of `image` below its own, like an image built `FROM` it.
+    /// Uses the layers of `image` as the base layers of the new image, like `FROM` in a Dockerfile.
     pub fn base(mut self, image: &Image) -> Self {
         self.base = image.layers.clone();
         self

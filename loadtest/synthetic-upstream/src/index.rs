@@ -77,7 +77,7 @@ impl From<&Index> for Bundle {
     }
 }
 
-/// A manifest alone, like one of [`Manifest::raw`]. The objects that it refers to are missing.
+/// Wraps a manifest alone, without the blobs or manifests that it refers to.
 impl From<&Manifest> for Bundle {
     fn from(manifest: &Manifest) -> Self {
         Self { top: manifest.clone(), inner: Vec::new(), blobs: Vec::new() }

@@ -19,8 +19,9 @@ use tonic::{Request, Response, Status};
 
 use super::Service;
 
-/// How long a read waits for this member to apply the log index that the client has already seen. After that, the
-/// client is referred to another member. A healthy follower needs only one round trip and one disk write to catch up.
+/// A read request names the highest raft log index that the client has seen. This is how long the read waits for this
+/// member to apply that index. After that, the client is referred to another member. A healthy follower needs only one
+/// round trip and one disk write to catch up.
 const READ_CATCH_UP: Duration = Duration::from_millis(200);
 
 pub(super) fn malformed(error: DecodeError) -> Status {
@@ -70,7 +71,7 @@ impl Meta for Service {
 
     type WatchStream = Pin<Box<dyn Stream<Item = Result<pb::WatchEvent, Status>> + Send>>;
 
-    /// Streams metadata changes to a gateway. A slow gateway does not delay writes, because its events are read from a
+    /// Streams metadata changes to a gateway. A slow gateway does not delay writes, because its stream is fed from a
     /// shared buffer of recent changes. If it falls behind that buffer, it gets [`MetaError::Compacted`].
     async fn watch(&self, request: Request<pb::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         self.guard.admit(&request, CallKind::Metadata)?;

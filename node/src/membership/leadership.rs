@@ -57,8 +57,8 @@ impl Leadership {
         MembershipError::NotLeader { leader: leader.map(|node| node.addr.clone()) }
     }
 
-    /// Waits, for a limited time, until this member knows the leader. A member that was just elected may get a request
-    /// before it knows that it leads.
+    /// Waits, for a limited time, until this member knows the raft leader. A newly elected member may get a request
+    /// before it has learnt of its own election.
     pub(super) async fn wait_for_leader(&self) {
         if self.name.get().is_none() {
             return;
@@ -87,8 +87,8 @@ impl Leadership {
         *self.leader_contact_at.lock() = Some(Instant::now());
     }
 
-    /// Whether this member receives new commits. A partitioned member, or one with a full disk, does not. It still
-    /// serves reads, but must not tell the gateways that watch it that nothing has changed.
+    /// Whether this member receives new commits. A partitioned member, or one with a full disk, does not. Such a member
+    /// still serves reads, but must not report "no changes" to watching gateways.
     pub(crate) fn is_current(&self) -> bool {
         let recent = limits::WATCH_SILENCE_MAX / 2;
         if self.group.voter_ids().eq([self.id]) {

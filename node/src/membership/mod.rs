@@ -1,4 +1,4 @@
-//! Changes of the group: found, add, remove, transfer the leadership.
+//! Changes of the raft membership: creating a group, adding and removing members, and transferring the leadership.
 //!
 //! Only the leader changes the group. The membership itself is agreed on through the log. This module holds the steps
 //! before and after: a new node learns the group's name before it receives entries, it has the log before it gets a
@@ -114,10 +114,9 @@ impl MembershipChanges {
 
     /// Accepts the invitation of the raft group `cluster`, whose leader is about to add this node at `address`.
     ///
-    /// A node that already has a log of this group is refused, because a removed member must not return with its old
-    /// data directory. A removed member may return with an empty directory, even under the same id. The votes that it
-    /// has forgotten do no harm: a majority without it has committed its removal, and that majority supports no
-    /// candidate or leader that lacks the removal.
+    /// A removed member may return only with an empty data directory, so a node that already has a log of this group is
+    /// refused. It may reuse its id, and its forgotten votes do no harm. A majority without it has committed its
+    /// removal, and that majority supports no candidate or leader that lacks the removal.
     pub(crate) async fn accept(&self, cluster: String, address: &str, joins_after: u64) -> Result<(), JoinError> {
         if !address.is_empty() && address != self.address {
             return Err(JoinError::OtherAddress { configured: self.address.clone(), requested: address.to_owned() });
@@ -192,9 +191,9 @@ impl MembershipChanges {
     /// Confirms with a quorum that `node` is not a member, and that no pending change could still add it. Returns the
     /// log index of the committed membership.
     ///
-    /// Without this check, a leader that was deposed and does not know it yet could invite a node that has become a
-    /// voter and has lost its directory. That node could then vote twice in one term. A deposed leader must not invite
-    /// an empty node either, because it cannot add that node afterwards.
+    /// Without this check, a deposed leader with an outdated membership could invite a node that is already a voter. If
+    /// that node had lost its data directory, it could then vote twice in one term. A deposed leader must not invite an
+    /// empty node either, because it cannot add that node afterwards.
     async fn confirm_absence(&self, node: u64) -> Result<u64, MembershipError> {
         self.leadership.confirm().await?;
         self.wait_committed(0).await?;
@@ -300,8 +299,8 @@ impl MembershipChanges {
         self.leadership.wait_for_leader().await;
         let metrics = self.leadership.leading()?;
         if to == Some(self.id) {
-            // The transfer is to this member itself, which believes that it already leads. A quorum has to confirm
-            // that, because this member may be partitioned while the others have elected another leader.
+            // This member is asked to transfer the leadership to itself, and believes that it already leads. A quorum
+            // has to confirm that, because the others may have elected another leader during a network partition.
             self.leadership.confirm().await?;
             return Ok(self.id);
         }

@@ -1,4 +1,4 @@
-//! The log as openraft reads and appends it.
+//! The raft log storage, through which openraft reads and appends entries.
 //!
 //! All changes of the file go through the [`writer`](super::log_writer), in order.
 

@@ -79,8 +79,8 @@ impl PendingLog {
         self.saved_purged = self.saved_purged.max(Some(upto));
     }
 
-    /// Whether the commit index in memory differs from the one in the log file, and can be saved because the log
-    /// contains that entry.
+    /// Whether the commit index should be saved. That is so if it differs from the one in the log file, and the log
+    /// contains the committed entry.
     pub(super) fn committed_is_unsaved(&self) -> bool {
         self.committed != self.saved_committed && self.committed.map(|id| id.index) <= self.last.map(|id| id.index)
     }
@@ -164,8 +164,7 @@ impl LogFile {
             let on_disk_until = tail.pending.keys().next().map_or(to, |first| to.min(*first)).max(from);
             let pending: Vec<_> = tail.pending.range(on_disk_until..to).map(|(_, entry)| Arc::clone(entry)).collect();
             // The read transaction begins while the lock on the in-memory entries is held, so that no entry is missed.
-            // An entry that the writer has already saved is visible to the transaction, and any other was copied from
-            // `pending`.
+            // Entries that are already on disk are visible to the transaction. All others were copied from `pending`.
             let transaction =
                 if from < on_disk_until { Some(self.database.begin_read().map_err(failed)?) } else { None };
             (from, on_disk_until, transaction, pending)

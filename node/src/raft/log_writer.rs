@@ -32,9 +32,8 @@ const BATCH_MAX: usize = 256;
 /// during which new writes have to wait.
 const SWEEP_STEP: u64 = 500;
 
-/// How long a new raft commit index may stay unsaved, so that it can be saved together with another write. A member
-/// that crashes and restarts without a quorum therefore serves a state that is up to this much older than before the
-/// crash.
+/// How long a new raft commit index may stay unsaved, so that it can be saved together with another write. After a
+/// crash, a member's state may therefore be this much older than before, until it reaches a quorum again.
 const COMMITTED_LAG: Duration = Duration::from_millis(50);
 
 /// A change of the log file.

@@ -10,8 +10,8 @@ use tokio::time::Instant;
 /// Number of consecutive late responses after which a member counts as slow. A single response may be late only because
 /// a connection had to be opened.
 const LATE_ANSWERS: u32 = 3;
-/// A slow member is no longer reported once it has not responded for this long. This node may have stopped calling it:
-/// only a leader and a candidate call other members.
+/// A slow raft member is dropped from the status report after this long without a response. This node may simply have
+/// stopped calling it, because only leaders and candidates call other members.
 const REPORTED_FOR: Duration = Duration::from_secs(5);
 
 /// For each raft member, the responses that came too late to count for the quorum, since its last timely response.

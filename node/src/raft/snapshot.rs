@@ -127,7 +127,7 @@ impl Snapshots {
     }
 }
 
-/// An open raft snapshot file: one that is sent to another member, or one that was received and is to be installed.
+/// An open raft snapshot file. It is either being sent to another member, or was received and awaits installation.
 #[derive(Debug)]
 pub(crate) struct SnapshotFile {
     file: File,

@@ -1,8 +1,8 @@
 //! How members check that they still belong to the group, and announce a changed address.
 //!
-//! A member without a leader asks the others whether it is still a member. A member that starts with an address other
-//! than the recorded one announces the new one. The address is verified before it is recorded, because a wrong one
-//! would make the member unreachable: the process at the address has to respond with the member's number and the
+//! A member without a leader asks the others whether it is still a member. If a member's address differs from the one
+//! in the raft membership, it announces the new address. The address is verified before it is recorded, because a wrong
+//! one would make the member unreachable: the process at the address has to respond with the member's number and the
 //! group's name. The leader verifies and records the addresses of other members. If the leader itself has moved, the
 //! other members verify its address, because they have to reach it.
 
@@ -102,8 +102,8 @@ impl Greeter {
             return Ok(false);
         }
         let found = async {
-            // The address is not rejected if another member is still recorded at it, because the two may have swapped
-            // addresses. If `node` responds there, the other member has left it.
+            // The new address is accepted even if the raft membership still lists it for another member, because the
+            // two may have swapped addresses. If `node` responds there, the other member has left it.
             self.membership.verify_address(node, address, NODE_CALL_TIMEOUT).await?;
             if is_leader { self.record_address(node, address).await } else { Ok(()) }
         };

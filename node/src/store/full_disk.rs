@@ -1,7 +1,7 @@
 //! The disk of a data directory. When it is full, writes of the databases wait until there is space.
 //!
-//! redb refuses all access to a database after one failed write, so a full disk must not reach it as an error. While it
-//! writes, redb holds locks that reads need, so that only its sync may wait:
+//! redb refuses all access to a database after one failed write, so a full disk must not reach it as an error. During a
+//! write, redb holds locks that reads need. So the wait for space is moved from the write to the next sync:
 //!
 //! 1. A write that does not fit is kept in memory, and so are all later ones of the same file. Reads see them.
 //! 2. The next sync writes them in order, and waits as long as the disk is full. A commit ends only after it.
@@ -216,8 +216,8 @@ impl Delayed {
     }
 }
 
-/// The file of a redb database, wrapped to survive a full disk. Writes that do not fit are buffered in memory, and the
-/// next sync waits until they do.
+/// The file of a redb database, wrapped to survive a full disk. Writes that do not fit are buffered in memory. The next
+/// sync waits until there is space for them.
 struct DatabaseFile {
     file: Box<dyn StorageBackend>,
     path: PathBuf,

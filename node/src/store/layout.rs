@@ -1,4 +1,5 @@
-//! The names of all files, tables and keys on disk. A change of them needs another format version.
+//! The names of all files, tables and keys on disk. Changing one needs a new format version. Each row below shows a
+//! file, a redb table in it, its keys, and the protobuf types of the values.
 //!
 //! | file | table | key | value (`raft.proto`) |
 //! |---|---|---|---|

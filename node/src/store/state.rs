@@ -1,9 +1,9 @@
 //! The state file: applied rows, checkpoints, and the replacement by a snapshot.
 //!
-//! Apply commits **without** fsync ([`redb::Durability::None`]): the log already holds every entry durably, so after a
-//! crash they are only applied again. A crash leaves the state of the last *checkpoint*, a commit with fsync. Two
-//! operations require a checkpoint: a snapshot is offered, and the log is purged, only up to an index that a checkpoint
-//! covers.
+//! Log entries are applied in transactions **without** fsync ([`redb::Durability::None`]): the log already holds every
+//! entry durably, so after a crash they are only applied again. A crash leaves the state of the last *checkpoint*, a
+//! commit with fsync. A checkpoint has to cover a log entry before a snapshot with that entry is published, and before
+//! the entry is deleted from the log.
 //!
 //! Checkpoints also save redb's allocator state ("quick repair"). This costs a second fsync, but makes the time to open
 //! the file after a crash independent of its size. Without it redb scans the whole file three times.

@@ -1,8 +1,9 @@
 //! Sessions and leases. A session is a gateway's registration in the cluster. A lease is its exclusive right to
 //! download one blob or manifest.
 //!
-//! Invariants: a lease belongs to an existing session. A key has at most one lease. A fencing token is the log index of its
-//! grant, so that tokens strictly increase. A command with an older token changes nothing.
+//! Invariants: a lease belongs to an existing session. A key has at most one lease. Each lease has a fencing token: the
+//! raft log index at which the lease was granted. So tokens strictly increase. A command with an older token changes
+//! nothing.
 
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::cache::lease::{AcquireRequest, Acquired, Holder, LeaseKey, SessionId};

@@ -1,5 +1,5 @@
-//! The ordered key-value tables that the state machine runs on, and typed access to them. The raft node provides them
-//! on disk, and tests in memory.
+//! Typed access to the state machine's ordered key-value tables. A raft node keeps the tables on disk. Tests keep them
+//! in memory.
 
 use roadstead_proto::wire::{DecodeError, Record};
 
@@ -40,7 +40,7 @@ pub trait Rows {
     /// The value under `key`.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError>;
 
-    /// At most `limit` rows, in key order, whose key starts with `prefix` and is greater than `after`.
+    /// Returns at most `limit` rows, in key order. Their keys start with `prefix` and are greater than `after`.
     fn scan(&self, table: Table, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, RowsError>;
 }
 

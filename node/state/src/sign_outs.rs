@@ -8,8 +8,8 @@ use crate::rows::{Rows, RowsError};
 use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
 
-/// The most signed-out web sessions that are stored for one token or person. At this limit, every session that expires
-/// before the oldest stored one counts as signed out too, so older rows can be removed.
+/// The most sign-outs from the web interface that are stored for one token or person. At this limit, older rows can be
+/// removed: a session also counts as signed out if it expires before the oldest stored one.
 const SIGN_OUTS_OF_AN_OWNER_MAX: usize = 32;
 
 fn prefix(owner: &str) -> Vec<u8> {

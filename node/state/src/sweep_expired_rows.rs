@@ -1,9 +1,9 @@
-//! The daily sweep: removes metadata rows that have expired, or that refer to something that no longer exists.
+//! The daily sweep: removes metadata rows that have expired or refer to something deleted.
 //!
 //! The commands that make a row obsolete often cannot find it, or would have to remove too many. So the sweep reads these
 //! tables completely, a thousand rows per command. Its progress is stored, so that any gateway can continue it.
 //!
-//! Tokens, tags and statistics cannot be restored if a clock that is ahead makes them expire early. So their age is
+//! A fast clock could make tokens, tags and statistics expire early, and they cannot be restored. So their age is
 //! measured only up to a time that other machines have confirmed. `day_of_statistics` has the one exception.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,13 +35,13 @@ const EXPIRED_TOKEN_KEPT: Duration = Duration::from_hours(7 * 24);
 /// record is gone, every download that began before that deletion is discarded, even one for another entry.
 const PURGE_KEPT: Duration = Duration::from_hours(7 * 24);
 /// How long an unused tag is kept after its manifest has left the cache. A stored tag stops upstreams with a lower
-/// priority from delivering the same name. This limit applies if there is no such upstream now, since the order of
-/// upstreams may still change.
+/// priority from delivering the same name. This limit applies while no such upstream exists. The tag is still kept for
+/// a while, because the order of upstreams may change.
 const EMPTY_TAG_KEPT: Duration = Duration::from_hours(30 * 24);
 /// How long an unused tag is kept after its upstream's cache was invalidated. During this time it stops upstreams with
 /// a lower priority from delivering the same name. No quota counts such tags, so nothing else removes them.
 const RESERVED_TAG_KEPT: Duration = Duration::from_hours(400 * 24);
-/// How long the usage rows of an entry that is not cached are kept. They are not removed at once, because its download
+/// How long usage rows are kept if their entry is not in the cache. They are not removed at once, because its download
 /// may still be running.
 const UNCACHED_USE_KEPT: Duration = Duration::from_hours(24);
 
@@ -129,7 +129,7 @@ fn day_of_statistics(context: &Context<'_>, confirmed: Timestamp) -> Result<Day,
     Ok(today)
 }
 
-/// Removes the next batch of a deleted virtual registry's routes, the rows that record which upstream serves a tag.
+/// Removes the next batch of routes of a deleted virtual registry. A route is a row that names the upstream for a tag.
 /// This runs between the daily sweeps. No quota counts routes, so a group could otherwise fill the metadata by creating
 /// and deleting registries.
 fn remove_routes_of_deleted_registries(context: &mut Context<'_>) -> Result<Outcome, ApplyError> {
@@ -151,8 +151,8 @@ fn remove_routes_of_deleted_registries(context: &mut Context<'_>) -> Result<Outc
 struct Sweep {
     confirmed: Timestamp,
     links: Vec<Link>,
-    /// The upstreams that are followed by another one in some registry. Their tags are kept longer, because a stored
-    /// tag keeps upstreams with a lower priority from delivering the same name.
+    /// The upstreams that are not the last in the list of some virtual registry. Their tags are kept longer, because a
+    /// stored tag keeps upstreams with a lower priority from delivering the same name.
     reserving: BTreeSet<UpstreamId>,
     /// The current cache generation (epoch) of each upstream that was looked up so far. `None` for a deleted upstream.
     epochs: BTreeMap<UpstreamId, Option<Epoch>>,
@@ -250,8 +250,8 @@ impl Sweep {
     }
 
     /// Preserves the two effects of an explicit deletion of a cache entry (a purge), before its record is removed.
-    /// Downloads that began before the deletion are still discarded. The upstream's earlier answers that it does not
-    /// have the tag are forgotten.
+    /// Downloads that began before the deletion are still discarded. The upstream's cached 404 responses for the tag
+    /// are forgotten.
     fn apply_purge(&self, context: &mut Context<'_>, entry: &EntryRef, purge: Purge) -> Result<(), ApplyError> {
         context.counters.last_swept_purge = context.counters.last_swept_purge.max(purge.epoch);
         let Some(tag) = entry.reference.tag() else { return Ok(()) };
@@ -270,8 +270,8 @@ impl Sweep {
         let Some(epoch) = self.epoch(context, entry.upstream)? else { return Ok(true) };
         let is_invalidated = tag.upstream_epoch != epoch;
         let kept = match (self.reserving.contains(&entry.upstream), is_invalidated) {
-            // A valid tag that blocks upstreams with a lower priority never expires. The quota of its group limits the
-            // number of such tags.
+            // A valid tag never expires while it keeps upstreams with a lower priority from delivering the same name.
+            // The quota of its group limits the number of such tags.
             (true, false) => return Ok(false),
             (true, true) => RESERVED_TAG_KEPT,
             (false, _) => EMPTY_TAG_KEPT,

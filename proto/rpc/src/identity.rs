@@ -27,7 +27,7 @@ use crate::connection::{Connection, PeerConnection};
 /// an expired but unneeded certificate would be verified in a busy loop.
 const VERIFY_PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// The role of a process. Its certificate proves it by a DNS name that stands for the role, independent of the host
+/// The role of a process. The certificate of the process proves the role with a fixed DNS name, independent of the host
 /// name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ProcessRole {
@@ -143,7 +143,7 @@ impl Identity {
         Ok(())
     }
 
-    /// When the certificate of this process expires, or one of its intermediate certificates.
+    /// The earliest expiry time of this process's certificate and its intermediate certificates.
     pub fn expires_at(&self) -> Timestamp {
         self.0.borrow().expires_at
     }
@@ -153,7 +153,7 @@ impl Identity {
         self.0.borrow().authority_expires_at
     }
 
-    /// When the earliest of the process's certificate, its intermediates and the trusted authorities expires.
+    /// The earliest expiry time among the process's certificate, its intermediates and the trusted authorities.
     pub fn renew_before(&self) -> Timestamp {
         self.authority_expires_at().into_iter().fold(self.expires_at(), Timestamp::min)
     }

@@ -3,7 +3,7 @@
 // The generated code refers to the messages of the metadata by this path.
 use roadstead_proto::pb::meta;
 
-/// The gRPC service by which a gateway streams a blob that another gateway is downloading.
+/// The gRPC service for streaming a blob from another gateway while that gateway is still downloading it.
 pub mod peer {
     /// Version 1.
     pub mod v1 {

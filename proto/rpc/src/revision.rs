@@ -15,8 +15,8 @@ use crate::status::ERROR_HEADER;
 /// may reflect. In a response, it is the revision that the response reflects.
 pub const REVISION_HEADER: &str = "roadstead-revision";
 
-/// The error kind (see [`ERROR_HEADER`]) that a raft member returns if it has not yet applied the log index that the
-/// request requires. The request was not executed.
+/// An error kind (see [`ERROR_HEADER`]): the raft member has not yet applied the log index that the request requires.
+/// The request was not executed.
 const BEHIND: &str = "behind";
 
 /// Adds a revision (raft log index) to the gRPC metadata of a call.

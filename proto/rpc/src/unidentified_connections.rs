@@ -1,7 +1,7 @@
 //! Limits the connections whose clients have not authenticated yet.
 //!
 //! Such connections cost an attacker nothing, so a listener keeps only a limited number. A new connection is always
-//! accepted. To make room, the oldest connections of the addresses that have the most are closed.
+//! accepted. To make room, the addresses with the most connections lose their oldest ones.
 //!
 //! Clients and attackers may share one address (NAT, a load balancer). A real client is still safe: it completes its
 //! handshake or first request at once, before its connection is among the oldest.

@@ -16,8 +16,8 @@ use crate::image::name::{Reference, RepositoryName, Tag};
 use crate::limits;
 use crate::time::Timestamp;
 
-/// The initial back-off for an upstream that lacks a tag which an upstream with a lower priority has. After this time,
-/// the upstream that lacked the tag is asked again.
+/// The initial back-off after an upstream has answered 404 for a tag. An upstream with a lower priority serves the tag
+/// meanwhile. After this time, the first upstream is asked again.
 const ABSENCE_MIN: Duration = Duration::from_secs(5);
 
 /// One entry of one upstream's cache: a manifest under a tag, a manifest under a digest, or a blob.
@@ -64,9 +64,9 @@ pub struct CachedEntry {
     pub usage: Usage,
 }
 
-/// The name of an object in the object store: the digest of its bytes, and a number that is unique to the download that
-/// wrote it (the fencing token of the download's lease). A late DELETE of one writer's object therefore never removes
-/// another writer's.
+/// The name of an object in the object store: the digest of its bytes, and a number. The number is unique to the
+/// download that wrote the object (it is the fencing token of the download's lease). A late DELETE of one writer's
+/// object therefore never removes another writer's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectKey {
     /// The digest of the object's bytes.
@@ -100,9 +100,9 @@ pub struct BlobLocation {
 /// verified. Or another upstream with the same registry address did, and a HEAD request to this upstream, with its own
 /// credentials and verified TLS, confirms that the repository has the content.
 ///
-/// A manifest that names a digest grants no access to it: any user who can add an upstream could serve a manifest that
-/// names another tenant's layer. The record is valid until the entry is purged, or the upstream's URL or user name
-/// changes.
+/// A reference in a manifest grants no access to a digest. Otherwise any user could add an upstream, and have it serve
+/// a manifest that names another tenant's layer. The record is valid until the entry is purged, or the upstream's URL
+/// or user name changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContentAccess {
     /// Size of the content in bytes.
@@ -214,7 +214,7 @@ impl TagEntry {
     }
 }
 
-/// Which upstream of a virtual registry serves a tag, as found when the upstreams were last asked in order.
+/// Records which upstream of a virtual registry serves a tag. It is the result of last asking the upstreams in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
     /// The upstream that has the tag.
@@ -227,7 +227,7 @@ pub struct Route {
     pub routing: Revision,
 }
 
-/// A cached negative answer: this upstream did not have a tag that an upstream with a lower priority serves.
+/// A cached negative answer: this upstream did not have the tag, so an upstream with a lower priority serves it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Absence {
     pub upstream: UpstreamId,

@@ -84,7 +84,7 @@ pub struct Completion {
     pub tag: Option<TagVerdict>,
 }
 
-/// Content that the entry's upstream delivered, or that was copied from another region's object store.
+/// Downloaded content. It came from the cache entry's upstream, or from another region's object store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchedContent {
     /// The key under which the content was written to the object store.
@@ -99,14 +99,14 @@ pub struct FetchedContent {
     pub kind: ContentKind,
     /// For a manifest, the blobs and manifests that it refers to.
     pub children: Vec<Descriptor>,
-    /// Identifies a missing or damaged stored copy of the same content, which the new object replaces. The token is
-    /// part of that copy's object key.
+    /// Set if the new object replaces a missing or damaged copy of the same content. The token is part of that copy's
+    /// object key.
     pub unreadable: Option<FencingToken>,
     /// Whether the content was copied from another region's object store, without asking an upstream. Only the location
     /// of the new copy is then recorded. Copying does not entitle a repository to serve the content, so the cache entry
     /// must already have that right.
     pub copied: bool,
-    /// The group (tenant) whose share of the object store the object counts against.
+    /// The group (tenant) that is charged for the object's space in the store.
     pub group: GroupId,
     /// Whether the content was downloaded before a client requested it.
     pub is_prefetched: bool,
@@ -160,8 +160,9 @@ pub enum TagVerdict {
     NotHere {
         /// The upstream explicitly denies the image, so that a cached copy must not be served either.
         forbidden: bool,
-        /// Set if this virtual registry gets the tag from an upstream with a lower priority, and this upstream was
-        /// asked again in case it has the tag by now. The negative answer is then cached for that registry.
+        /// Set if the request was a re-check: this virtual registry gets the tag from an upstream with a lower
+        /// priority, and asked whether this upstream has the tag by now. The negative answer is then cached for that
+        /// registry.
         registry: Option<RegistryId>,
     },
 }

@@ -49,7 +49,8 @@ pub struct StoredObject {
     /// Set if an eviction skipped the object because it belongs to a protected image. This position puts it behind all
     /// unprotected objects in the eviction order.
     pub protected_position: Option<EvictionPosition>,
-    /// The group whose share of the object store the object counts against: the group that pulled it first.
+    /// The group (tenant) that is charged for the object's space in the store. It is the first group to have pulled the
+    /// object.
     pub group: GroupId,
     /// Whether the object was prefetched, and no client has read it since.
     pub is_unread: bool,
@@ -192,8 +193,8 @@ pub struct ProtectedImages {
     tag: Option<TagPattern>,
 }
 
-/// The group or upstream whose images a pattern protects. A repository name alone is ambiguous, because the upstreams
-/// of different groups can have repositories with the same name.
+/// The group or upstream to which a pattern of protected images applies. A repository name alone is ambiguous, because
+/// the upstreams of different groups can have repositories with the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ImageOwner {
     /// All upstreams of a group.
@@ -206,7 +207,7 @@ pub enum ImageOwner {
 pub const DEFAULT_GROUP: &str = "default";
 
 impl ImageOwner {
-    /// Whether this value names `upstream`, or the group `group` that the upstream belongs to.
+    /// Whether this value names `upstream` or its group, `group`.
     pub fn has(&self, group: &Group, upstream: &Upstream) -> bool {
         match self {
             Self::Group(GroupRef::Id(id)) => group.id == *id,

@@ -9,8 +9,8 @@ use crate::image::name::{RepositoryName, Tag};
 use crate::limits;
 use crate::time::Timestamp;
 
-/// The maximum number of digests in the history of a tag. For a tag that moves every night, that covers the longest
-/// time for which a rule can delay new digests (30 days). A full history makes the tag's row about 2 kB.
+/// The maximum number of digests in the history of a tag. Rules can delay new digests by at most 30 days, and this
+/// limit covers that time for a tag that moves every night. A full history makes the tag's row about 2 kB.
 const HISTORY_MAX: usize = 50;
 /// How many of the most recent digests are never dropped from a history, because a roll-back goes to one of them.
 const RECENT: usize = 10;
@@ -41,7 +41,7 @@ pub struct DigestTags {
     pub tags: Vec<DigestTag>,
 }
 
-/// A tag whose history contains the queried manifest, or an index that lists that manifest.
+/// A tag that has pointed to the queried manifest, either directly or through an image index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DigestTag {
     /// `None` for an index that no tag has pointed to. `first_seen_at` is then the time of the index's first download.

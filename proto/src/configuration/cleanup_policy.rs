@@ -6,7 +6,7 @@ use super::registry::GroupId;
 use crate::limits;
 use crate::time::{DAY, Timestamp};
 
-/// Longest time that a cleanup policy keeps unused entries (as in GitLab's API).
+/// The most days for which a cleanup policy may keep unused entries (as in GitLab's API).
 const CLEANUP_KEEP_DAYS_MAX: u16 = 365;
 
 /// For how many days after its last download an entry is kept: 1 to 365.

@@ -1,7 +1,7 @@
 //! Manual mappings from pulled images to their counterparts.
 //!
-//! A counterpart is an image at an upstream of hardened images that could replace a pulled image. It is normally found
-//! by name and tag. An exception names the counterpart explicitly where that fails.
+//! A counterpart is a hardened image that could replace a pulled image. It is normally found by name and tag, at an
+//! upstream of hardened images. Where that fails, a manual mapping (an exception) names it.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,8 +11,8 @@ use crate::image::name::{RepositoryName, Tag};
 use crate::image::namespace::Namespace;
 use crate::image::pattern::PatternInput;
 
-/// The maximum number of manual mappings to hardened images that an upstream can have. A report evaluates them for
-/// every pulled image.
+/// The maximum number of an upstream's manual mappings from pulled images to hardened images. A report evaluates them
+/// for every pulled image.
 const EXCEPTIONS_MAX: usize = 200;
 /// The keyword in `IMAGE = none`, which declares that an image has no hardened replacement.
 const NONE: &str = "none";

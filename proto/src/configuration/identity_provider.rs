@@ -123,8 +123,8 @@ pub struct Claim {
     pub value: Pattern,
 }
 
-/// The claims that an ID token must all have. The list is never empty, because any account of a public provider could
-/// otherwise sign in.
+/// The required claims: an ID token must have all of them. The list is never empty, because any account of a public
+/// provider could otherwise sign in.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Claims(Vec<Claim>);
 
@@ -150,8 +150,8 @@ impl Claims {
     /// Ranks lists of claims: a greater value matches fewer tokens. The number of claims is compared first, and then
     /// the specificity of their patterns.
     ///
-    /// If list A matches a subset of the tokens that list B matches, A never ranks below B. That is because A then has
-    /// every claim of B, with patterns that are no wider.
+    /// Suppose that every token matched by list A is also matched by list B. Then A has every claim of B, with patterns
+    /// that are no wider, so A never ranks below B.
     pub fn specificity(&self) -> (usize, Specificity) {
         (self.0.len(), self.0.iter().map(|claim| claim.value.specificity()).sum())
     }

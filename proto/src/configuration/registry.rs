@@ -57,7 +57,7 @@ numeric_id!(
 );
 
 numeric_id!(
-    /// Identifies a key that signs the JWTs that Roadstead issues. It is the `kid` of those JWTs.
+    /// Identifies a key that signs Roadstead's own JWTs. It is the `kid` of those JWTs.
     SigningKeyId
 );
 numeric_id!(
@@ -179,7 +179,7 @@ pub struct Registry {
     /// The prefix that selects this registry in image names. `None` if no valid prefix can be derived from the
     /// registry's name, or if the derived one is taken.
     pub prefix: Option<Prefix>,
-    /// The prefix that an admin has set, which overrides the one derived from the name.
+    /// The prefix that an admin has set. It overrides the prefix derived from the registry's name.
     pub chosen_prefix: Option<Prefix>,
     /// Whether a one-word name such as `python` falls back to `library/python` at Docker Hub if no upstream has it.
     pub official_images: bool,

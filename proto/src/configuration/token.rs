@@ -57,8 +57,8 @@ pub struct TokenUse {
     pub used_at: Timestamp,
 }
 
-/// An Ed25519 key pair that signs the JWTs that Roadstead issues. Every gateway has all key pairs, because one gateway
-/// verifies what another one signed.
+/// An Ed25519 key pair that signs Roadstead's own JWTs. Every gateway has all key pairs, because one gateway verifies
+/// what another one signed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SigningKey {
     /// The ID of the signing key. It is the `kid` of the JWTs that the key signs.

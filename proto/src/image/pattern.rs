@@ -54,7 +54,7 @@ pub enum PatternError {
 }
 
 /// How narrow a pattern is: the greater, the narrower. The number of literal characters is compared first, then fewer
-/// `**`, then fewer `*`. A pattern that matches a subset of another pattern's texts is never ranked below it.
+/// `**`, then fewer `*`. If pattern A matches only a subset of what pattern B matches, A never ranks below B.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Specificity {
     literal: usize,

@@ -11,8 +11,8 @@ use super::namespace::Namespace;
 use crate::configuration::prefix::BY_NUMBER;
 use crate::configuration::registry::RegistryId;
 
-/// Options of `docker pull`, `docker run` and similar commands that take no value. The word after any other option is
-/// treated as its value, which may be a password.
+/// The options that take no value, in `docker pull`, `docker run` and similar commands. The word after any other option
+/// is treated as its value, which may be a password.
 const SWITCHES: [&str; 18] = [
     "--rm",
     "--privileged",
@@ -124,9 +124,8 @@ impl ImageReference {
         self.reference.clone().unwrap_or_else(latest)
     }
 
-    /// Resolves a name such as `team/alpine`, whose first segment selects a virtual registry, into that registry and
-    /// the repository `alpine`. `None` if `registry_of` does not know the segment. Use it only if the reference's host
-    /// is Roadstead itself.
+    /// Splits a name such as `team/alpine` into a virtual registry, selected by `team`, and the repository `alpine`.
+    /// `None` if `registry_of` does not know the segment. Use it only if the reference's host is Roadstead itself.
     pub fn with_prefix(&self, registry_of: impl FnOnce(&str) -> Option<RegistryId>) -> Option<Self> {
         let (prefix, rest) = self.repository.as_str().split_once('/').filter(|_| self.registry.is_none())?;
         let registry = Some(registry_of(prefix)?);

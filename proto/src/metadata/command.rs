@@ -49,8 +49,8 @@ pub enum Command {
     /// Removes a group (a tenant) and its cleanup policy. Refused for the initial group, and while the group still has
     /// registries, upstreams, tokens or rules for CI jobs.
     DeleteGroup(GroupId),
-    /// Lets other groups use a name prefix that no registry has any longer. A prefix is the first segment of an image
-    /// name, and selects a virtual registry.
+    /// Frees the name prefix that a registry used to have, so that other groups can use it. A prefix is the first
+    /// segment of an image name, and selects a virtual registry.
     ReleasePrefix(Prefix),
     /// Creates a registry, and its group if `create_group` is set and the group does not exist.
     CreateRegistry(CreateRegistry),
@@ -241,13 +241,13 @@ pub enum Command {
     RecordAccess(AccessByHead),
     /// Marks the least recently used objects of a region for deletion.
     EvictObjects(EvictObjects),
-    /// Marks objects for deletion that are in the object store, but that no record in the metadata refers to.
+    /// Marks orphaned objects for deletion. They are in the object store, but no record in the metadata refers to them.
     RetireObjects {
         /// The region whose object store contains the objects.
         region: RegionId,
         objects: Vec<SizedObject>,
     },
-    /// Removes the rows of objects that were marked for deletion, and have now been deleted from the object store.
+    /// Removes objects from the list of pending deletions, after they have been deleted from the object store.
     ForgetRetired {
         region: RegionId,
         /// The deleted objects, each with the revision at which it was retired (marked for deletion).

@@ -18,8 +18,8 @@ pub enum MetaError {
     /// The metadata store did not respond. If the call was a write, it may or may not have been applied.
     #[error("the metadata is unavailable: {0}")]
     Unavailable(String),
-    /// The node no longer keeps the changes that a watch asked for. The caller must read the configuration again, and
-    /// clear all its caches of metadata.
+    /// A watch asked for changes that are too old: the node no longer keeps them. The caller must read the
+    /// configuration again, and clear all its caches of metadata.
     #[error("the changes after this revision were compacted; read the configuration again")]
     Compacted,
     /// Stored data is damaged, or a response has the wrong form.
@@ -28,7 +28,7 @@ pub enum MetaError {
 }
 
 impl MetaError {
-    /// The error message without the network addresses of nodes, for records that users other than admins can read.
+    /// The error message without the network addresses of nodes. It is safe to show to users who are not admins.
     pub fn without_addresses(&self) -> String {
         match self {
             Self::Refused(refusal) => refusal.to_string(),

@@ -43,8 +43,8 @@ pub struct Report {
     pub requests: u64,
     /// The rate limits and failures of the upstream registries that the gateway has used recently.
     pub circuits: Vec<SourceStatus>,
-    /// Of the objects that were marked for deletion up to this raft revision, the gateway still reads only those in
-    /// `read_objects`. So it does not need the others any more.
+    /// A raft revision up to which the gateway allows stored objects to be deleted. It no longer reads any object that
+    /// was marked for deletion by then, except those in `read_objects`.
     pub released: Revision,
     /// The objects that are marked for deletion, but that the gateway is still reading.
     pub read_objects: Vec<ObjectKey>,
@@ -54,8 +54,8 @@ pub struct Report {
     pub disk_bytes: u64,
     /// The size limit of the local disk cache. `None` if the gateway has none.
     pub disk_limit_bytes: Option<u64>,
-    /// Content that a manifest refers to, but that the gateway has just found missing at the upstream. Other gateways
-    /// learn from this that the image was deleted there.
+    /// Content that the gateway has just found missing at the upstream, although a manifest refers to it. Other
+    /// gateways learn from this that the image was deleted there.
     pub deleted_content: Vec<EntryRef>,
     /// The gateway's wall-clock time, by which wrong clocks are detected.
     pub time: Timestamp,
@@ -76,8 +76,8 @@ impl Report {
 pub struct SourceStatus {
     pub group: GroupId,
     pub source: SourceId,
-    /// The account or IP address against which the upstream registry says it counts requests. Gateways with different
-    /// public addresses have separate rate limits.
+    /// The account or IP address that the rate limit applies to, as reported by the upstream registry. Gateways with
+    /// different public addresses have separate rate limits.
     pub counted: Option<String>,
     /// The rate limit and the remaining requests, as the upstream registry last reported them.
     pub rate: Option<RateReading>,
@@ -114,8 +114,8 @@ impl SourceFailure {
     }
 }
 
-/// How long a gateway keeps reporting that it has signed in to an upstream registry, or that the registry has
-/// recovered. It is longer than a change of the raft leader takes, so that a new leader gets the report too.
+/// How long a gateway keeps reporting a successful sign-in to an upstream registry, or the registry's recovery. This is
+/// longer than a change of the raft leader takes, so that a new leader gets the report too.
 const SUCCESS_REPORTED_FOR: Duration = Duration::from_secs(30);
 
 impl SourceStatus {

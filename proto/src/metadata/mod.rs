@@ -109,7 +109,7 @@ pub trait MetaStore: Send + Sync + 'static {
         )
     }
 
-    /// The tags that have pointed to a manifest, or to an index that lists it. This query reads all tags of the
+    /// The tags that have pointed to a manifest, either directly or through an index. This query reads all tags of the
     /// repository.
     async fn digest_tags(&self, query: &DigestTagsQuery, consistency: Consistency) -> Result<DigestTags, MetaError> {
         expect!(QueryResponse::DigestTags, self.read(Query::DigestTags(query.clone()), consistency).await?)
@@ -128,7 +128,8 @@ pub trait MetaStore: Send + Sync + 'static {
         )
     }
 
-    /// Where a digest is stored, and which of the queried upstreams may serve it or have a manifest that refers to it.
+    /// Looks up where a digest is stored. For each queried upstream, the result also shows whether it may serve the
+    /// digest, and whether one of its manifests refers to the digest.
     async fn content(&self, query: &ContentQuery, consistency: Consistency) -> Result<ContentView, MetaError> {
         expect!(QueryResponse::Content, self.read(Query::Content(query.clone()), consistency).await?)
     }
@@ -183,7 +184,7 @@ pub trait MetaStore: Send + Sync + 'static {
         expect!(QueryResponse::Objects, self.read(Query::Objects(query.clone()), consistency).await?)
     }
 
-    /// Returns those of `objects` that the metadata does not list as stored in the region.
+    /// Returns those of `objects` that are unknown to the metadata: it has no record of them in this region.
     async fn unknown_objects(
         &self,
         region: &RegionId,

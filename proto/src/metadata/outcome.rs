@@ -80,11 +80,12 @@ pub enum Outcome {
     Completed(CompletionResult),
 }
 
-/// What became of a finished download that the holder of its lease has reported. The lease is released in both cases.
+/// The result of reporting a finished download to the metadata store. In both cases, the gateway's lease on the
+/// download is released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CompletionResult {
-    /// The result was recorded. If it included content, the value is the object that now stores the digest. That is
-    /// another gateway's object if that gateway stored the digest first, and the caller then deletes its own.
+    /// The download was recorded. If it included content, the value is the object that now stores the digest. If
+    /// another gateway stored the digest first, this is that gateway's object, and the caller deletes its own copy.
     Live(Option<BlobLocation>),
     /// Nothing was recorded, because the cache entry was invalidated or the upstream was changed during the download.
     Outdated,

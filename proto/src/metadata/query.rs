@@ -110,8 +110,8 @@ impl Query {
 /// What is stored about a tag of a virtual registry: which upstream serves it, and that upstream's entry.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TagView {
-    /// Which upstream served the tag last. This is outdated if the registry's upstreams or rules have changed since, so
-    /// the caller must check that its `routing` revision equals the registry's.
+    /// Which upstream served the tag last. This becomes outdated when the registry's upstreams or rules change. To
+    /// detect that, the caller must compare the `routing` revision in this value with the registry's.
     pub route: Option<Route>,
     /// The cache entry for the tag at the upstream that `route` names. `None` if it was invalidated.
     pub entry: Option<TagEntry>,
@@ -132,8 +132,8 @@ pub struct ContentQuery {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ContentView {
     pub revision: Revision,
-    /// The stored object in the queried region. It may be served only if one of `upstreams` has an `access` record,
-    /// which shows that the upstream has this digest in the repository.
+    /// The stored object in the queried region. It may be served only if one of `upstreams` has an `access` record.
+    /// Such a record shows that the upstream has this digest in the repository.
     pub location: Option<BlobLocation>,
     /// One element per queried upstream that exists, in the same order.
     pub upstreams: Vec<UpstreamContent>,
@@ -147,10 +147,11 @@ pub struct UpstreamContent {
     pub upstream: UpstreamId,
     /// The record that this upstream may serve the digest in the repository, if there is a valid one.
     pub access: Option<ContentAccess>,
-    /// The descriptor by which a cached manifest of this upstream and repository refers to the digest, if there is one.
+    /// The digest's descriptor (media type and size), if a cached manifest of this upstream and repository refers to
+    /// the digest.
     pub descriptor: Option<Descriptor>,
-    /// Whether this upstream may serve bytes that another upstream delivered, once it confirms by a HEAD request that
-    /// it has the digest too.
+    /// Whether a copy of the digest from another upstream may be served for this upstream. This upstream must first
+    /// confirm by a HEAD request that it has the digest too.
     pub may_share: bool,
 }
 

@@ -5,8 +5,8 @@ use crate::configuration::registry::{
 };
 use crate::error::ErrorCode;
 
-/// The message of the error that a group already has an upstream with the same address and account. Clients recognise
-/// the error by this text.
+/// The error message for a duplicate upstream: the group already has one with the same address and account. Clients
+/// recognise the error by this text.
 pub const DUPLICATE_UPSTREAM: &str = "already has an upstream with the same credentials";
 
 /// Why a command was refused. The state is unchanged.
@@ -85,7 +85,7 @@ pub enum Refusal {
     /// A group with tokens cannot be deleted.
     #[error("still has tokens; revoke them first")]
     HasTokens,
-    /// A group that CI jobs are assigned to cannot be deleted.
+    /// A group cannot be deleted while CI jobs are assigned to it.
     #[error("is still named by a claim rule or a rule for GitLab projects; delete those first")]
     HasJobRules,
     /// A token with this hash exists.
@@ -143,8 +143,9 @@ pub enum Refusal {
     /// The upstream's URL or credentials changed, or its cache was cleared, after the gateway read the configuration.
     #[error("the upstream was changed or purged")]
     EpochChanged,
-    /// A gateway tried to record, after only a HEAD request, that an upstream may serve some content. That is refused
-    /// if the content is not stored, or if no upstream with the same registry address has ever delivered its bytes.
+    /// A gateway has confirmed some content at an upstream by a HEAD request only, and tried to record that the
+    /// upstream may serve it. This is refused unless the content is stored, and an upstream with the same registry
+    /// address has delivered its bytes before.
     #[error("no upstream with this registry address has delivered the content")]
     NotFetched,
 }

@@ -29,14 +29,14 @@ pub struct Counters {
     pub last_claim_rule: u64,
     /// The raft revision at which the configuration last changed.
     pub configuration: Revision,
-    /// The revision of the latest purge (explicit deletion of a cache entry) whose row in `Table::Purges` has since
-    /// been removed. It is no longer known which entry was deleted, so the result of every download that began before
-    /// this revision is discarded.
+    /// When a cache entry is deleted on request, a row in `Table::Purges` records that for a while. This is the
+    /// revision of the latest deletion whose row has been removed. The deleted entry is then unknown, so all downloads
+    /// from before this revision are discarded.
     pub last_swept_purge: Epoch,
 }
 
-/// A row of `Table::Purges`. It records that a cache entry was deleted on request, so that a download that was already
-/// running cannot bring the entry back.
+/// A row of `Table::Purges`: a cache entry was deleted on request. The row prevents a download that was already running
+/// from bringing the entry back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Purge {
     /// The revision at which the cache entry was deleted. Downloads of the entry that began earlier are discarded.
@@ -89,8 +89,8 @@ pub struct EntryCount {
     pub entries: u64,
     /// The total number of descriptors in the upstream's cached manifests.
     pub descriptors: u64,
-    /// For each other group that shares the upstream, the total [weight](Indexed::weight) of the entries that count
-    /// against that group's quota.
+    /// How much quota the entries take from other groups, if the upstream is shared. For each such group, this is the
+    /// total [weight](Indexed::weight) of the entries that are charged to it.
     pub other_groups: BTreeMap<GroupId, u64>,
 }
 

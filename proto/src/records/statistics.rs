@@ -105,8 +105,8 @@ impl Counts {
 }
 
 impl HalfHourCounts {
-    /// Packs the counts of a day's half hours into one list of numbers. Each half hour becomes its index, a bit mask of
-    /// the counts that are not zero, and those counts. `last_pulled_at` is left out.
+    /// Packs one day's statistics, which are counted per half hour, into one list of numbers. For each half hour, the
+    /// list has its index, a bit mask of its non-zero counts, and then those counts. `last_pulled_at` is left out.
     pub fn pack(half_hours: BTreeMap<u8, Counts>) -> Self {
         let mut numbers = Vec::new();
         for (index, mut counts) in half_hours {

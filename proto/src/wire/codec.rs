@@ -11,7 +11,7 @@ pub enum DecodeError {
     Field {
         /// Name of the protobuf message.
         message: &'static str,
-        /// Name of its field.
+        /// The name of the field that could not be decoded.
         field: &'static str,
     },
 }

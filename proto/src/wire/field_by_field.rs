@@ -28,7 +28,8 @@ use crate::records::story::Story;
 use crate::records::story::search::StoryQuery;
 use crate::time::WrongClock;
 
-/// Implements [`Record`] for generated types that the code uses directly, because there is nothing to validate.
+/// Implements [`Record`] for generated protobuf types. These types have nothing to validate, so the code uses them
+/// directly, without a domain type.
 macro_rules! used_directly {
     ($($message:ident),*) => {$(
         impl Record for pb::$message {

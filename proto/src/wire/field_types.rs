@@ -199,7 +199,7 @@ impl WireField<i32> for Consistency {
     }
 }
 
-/// Implements [`WireField`] for optional values whose absence is an empty text or no bytes.
+/// Implements [`WireField`] for optional values. `None` is encoded as an empty string or as empty bytes.
 macro_rules! empty_if_absent {
     ($($domain:ty => $wire:ty),*) => {$(
         impl WireField<$wire> for Option<$domain> {

@@ -16,8 +16,8 @@ pub fn aws_from_environment() -> AmazonS3Builder {
     }
 }
 
-/// Advice for the operator if the error `text` shows that the request for a session token of the EC2 instance metadata
-/// service failed. The response to that request has a hop limit, so by default it does not reach a container.
+/// Returns advice for the operator if the error `text` shows a failure to get a session token from the EC2 instance
+/// metadata service. The token response has a hop limit, so by default it does not reach a container.
 pub fn hop_limit_advice(text: &str) -> Option<&'static str> {
     text.contains("/latest/api/token").then_some(
         "no credentials were found: set them, or run on an instance that has a role; a container there needs a hop limit of 2, \

@@ -16,10 +16,10 @@ use tracing::{info, warn};
 
 use crate::paths;
 
-/// Consecutive failed reads that open the circuit breaker. That is two requests with four attempts each.
+/// The circuit breaker opens after this many consecutive failed reads: two requests with four attempts each.
 const FAILURES_MAX: u32 = 8;
-/// Interval of requests to an unavailable bucket. A probe does not wait for the previous one, which may hang although
-/// the bucket has recovered.
+/// How often an unavailable bucket is probed. A probe does not wait for the previous one, which may hang although the
+/// bucket has recovered.
 pub(crate) const BUCKET_PROBE_EVERY: Duration = Duration::from_secs(1);
 /// Most concurrent probe requests to a bucket that does not answer.
 const PROBES_MAX: usize = 32;

@@ -18,7 +18,7 @@ use crate::error::{Operation, StorageError};
 use crate::object::{ignore_missing, without_object};
 use crate::paths;
 
-/// Validity of the signed URL that tests whether the store supports signed URLs. The URL is used at once.
+/// How long the signed URL for the capability test is valid. The URL is used at once.
 const PROBE_URL_TTL: Duration = Duration::from_mins(1);
 const TEXT: &[u8] = b"roadstead tests the capabilities of this store\n";
 

@@ -29,7 +29,7 @@ const STORE_RETRIES_MAX: usize = 3;
 /// No retry begins later than this after the first attempt. So a request that timed out is not repeated: the content can be
 /// fetched from an upstream instead.
 const STORE_RETRY_WINDOW: Duration = READ_TIMEOUT.saturating_sub(Duration::from_secs(1));
-/// No retry of a request of a multipart upload begins later than this after the first attempt. The window is long,
+/// The requests of a multipart upload are retried for at most this long after their first attempt. The window is long,
 /// because one failed part fails the whole upload.
 const UPLOAD_RETRY_WINDOW: Duration = Duration::from_mins(10);
 

@@ -25,12 +25,12 @@ use crate::error::with_causes;
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a write may take, without the time for sending its body.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The slowest upload speed that the time limit of a write allows for, in bytes per second: 2 Mbit/s.
+/// The time limit of a write assumes at least this upload speed, in bytes per second: 2 Mbit/s.
 const WRITE_SPEED_MIN: u64 = 256 * 1024;
 /// How long listings, deletions and the completion of an upload may take. No pull waits for them.
 pub(super) const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(30);
 /// The request that completes a multipart upload lists all parts, and the store may copy them all before it responds.
-/// So its time limit grows by one second for this many bytes of the list, which is about ten parts.
+/// So its time limit grows with the list: by one second per this many bytes (about ten parts).
 const PART_LIST_BYTES_PER_SECOND: u64 = 1024;
 
 /// A response body times out unless this many bytes arrive within the time limit. For reads that is 3 KiB/s.
@@ -52,7 +52,8 @@ fn time_limit(request: &HttpRequest) -> Duration {
     }
 }
 
-/// Adds time limits, and a breaker if there is one, to a connector and to the clients that it creates.
+/// Wraps an HTTP connector, or a client created by it. Adds time limits to each request, and optionally a circuit
+/// breaker.
 #[derive(Debug, Clone)]
 pub(super) struct Limited<T> {
     pub(super) inner: T,

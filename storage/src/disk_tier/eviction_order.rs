@@ -11,8 +11,8 @@ use roadstead_proto::cache::entry::ObjectKey;
 
 use crate::memory_use::caches::ChunkKey;
 
-/// The share of the disk cache, in percent, within which repeatedly used objects cannot be evicted by objects that were
-/// used only once.
+/// The percentage of the disk cache that is protected for repeatedly used objects. Objects with only one use cannot
+/// evict them from this share.
 const REUSED_PERCENT: u64 = 80;
 const REMEMBERED_USES: usize = 50_000;
 /// Most files in the local disk cache. The index takes some 500 bytes of memory for each.

@@ -17,7 +17,8 @@ use crate::checksums::BLOCK_BYTES;
 
 const TAG_BYTES: u64 = 16;
 
-/// The file offset of the tag (keyed hash) of the block that contains byte `at`, for an object of `size` bytes.
+/// The file offset of a block's tag (keyed hash). The block is the one that contains byte `at` of an object of `size`
+/// bytes.
 fn tag_offset(size: u64, at: u64) -> u64 {
     size + at / BLOCK_BYTES * TAG_BYTES
 }

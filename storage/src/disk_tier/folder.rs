@@ -31,8 +31,8 @@ use crate::paths;
 /// The share of the available disk space that the disk cache takes by default, in percent. Running downloads need the
 /// rest.
 const DEFAULT_PERCENT: u64 = 50;
-/// The largest share of the available disk space that the disk cache takes even if a larger size is configured, in
-/// percent.
+/// The disk cache never takes more than this percentage of the available disk space, even if a larger size is
+/// configured.
 const MOST_PERCENT: u64 = 80;
 
 #[derive(Debug)]
@@ -119,7 +119,7 @@ impl Folder {
         }
     }
 
-    /// Adds the cached files that earlier runs have left on the disk to the index, oldest first.
+    /// Indexes the cached files that earlier runs have left on the disk, oldest first.
     pub(super) fn list_files(&self) -> io::Result<()> {
         self.update_limit()?;
         let mut found = Vec::new();

@@ -110,7 +110,7 @@ impl DiskTier {
         Arc::clone(&self.folder.verified)
     }
 
-    /// Counts a hit of the disk cache, for a read that has used one of its files directly and not through this type.
+    /// Counts a hit of the disk cache. It is meant for reads that bypass this type and use a cached file directly.
     pub(crate) fn count_hit(&self) {
         self.folder.metrics.count(DiskEvent::Hit);
     }
@@ -230,8 +230,8 @@ impl DiskTier {
         }
     }
 
-    /// Returns a hasher that a download must feed with all its bytes, so that `keep_file` can add the download's file
-    /// to the disk cache.
+    /// Returns a hasher for a download. The download must feed it all its bytes, so that `keep_file` can later add the
+    /// downloaded file to the disk cache.
     pub fn tags_for(&self, digest: Digest) -> BlockTags {
         self.folder.tags(digest, 0)
     }

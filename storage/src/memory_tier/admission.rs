@@ -14,8 +14,8 @@ use super::loader::{LoadedObject, Loader};
 use crate::memory_use::caches::Chunk;
 use crate::memory_use::read_budget::ReadBudgetShare;
 
-/// Who holds the 4 MiB chunk of a blob that a reader is currently reading. The reader itself holds it only if the
-/// readers' memory budget allows that.
+/// Where a reader's current 4 MiB chunk of a blob is kept. The reader holds the chunk itself only if the readers'
+/// memory budget allows that.
 #[derive(Debug)]
 pub(super) enum ChunkState {
     /// No chunk is loaded, or it could not be held.

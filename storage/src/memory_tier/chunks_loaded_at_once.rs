@@ -10,8 +10,8 @@ const MOST: usize = 16;
 /// connections do not compete for bandwidth.
 const OVERLAPPING: usize = 2;
 
-/// The number of chunks that one reader loads at once. It grows or shrinks by one after each chunk. So it can double,
-/// or fall to one, in the time that one set of concurrent loads takes.
+/// The number of chunks that one reader loads at once. It grows or shrinks by one after each chunk. So within one round
+/// of concurrent loads, it can double or fall to one.
 #[derive(Debug)]
 pub(super) struct Window {
     size: usize,

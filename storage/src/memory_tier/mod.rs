@@ -2,6 +2,8 @@
 //!
 //! # The path of a read
 //!
+//! A read asks these questions from top to bottom, and follows the first "yes".
+//!
 //! ```text
 //! is the chunk in memory? ─────────yes──► return its blocks: no copy, no system call
 //!        │ no

@@ -45,7 +45,7 @@ pub(super) struct RangeReader {
     /// Index of the chunk that is read in small blocks, because there was no memory to hold it whole. The in-memory
     /// cache has already counted this reader's access to it, and must not count it again.
     by_block: Option<u64>,
-    /// When this reader last finished loading a chunk that had not been read ahead.
+    /// When this reader last finished loading a chunk on demand, rather than ahead of time.
     loaded_at: Option<Instant>,
 }
 
@@ -97,8 +97,8 @@ impl RangeReader {
         Ok(Some(item))
     }
 
-    /// Checks that a cached chunk has the length that follows from the object size that the caller passed. The cache
-    /// key does not contain the size, so the chunk may have been loaded with another one.
+    /// Checks the length of a cached chunk against the object size from the caller. The cache key does not contain the
+    /// size, so the chunk may have been loaded for a different size.
     fn check_size(&self, index: u64, chunk: &Chunk) -> Result<(), StorageError> {
         let Range { start, end: expected } = self.blob.chunk(index);
         let actual = chunk.len() as u64;
@@ -290,9 +290,9 @@ impl AsRef<[u8]> for HeldBytes {
     }
 }
 
-/// Runs a load in a separate task. If the reader is dropped, a load that has begun continues, because other readers may
-/// wait for the same bytes. A load that still waits for memory is aborted; another reader of the same chunk then starts
-/// its own.
+/// Runs a load in a separate task. If the reader is dropped after the load has begun, the load continues, because other
+/// readers may wait for the same bytes. If the load is still waiting for memory, it is aborted; another reader of the
+/// same chunk then starts its own.
 async fn run<T, F>(load: impl FnOnce(Arc<AtomicBool>) -> F) -> Result<T, StorageError>
 where
     T: Send + 'static,

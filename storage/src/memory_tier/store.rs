@@ -54,7 +54,7 @@ impl TieredStore {
     ) -> Self {
         let files = disk.as_ref().map_or(files, |disk| disk.verified_files());
         // The four memory budgets below get a sixth, a third, a quarter and a quarter of `reader_bytes`. By default,
-        // that allows eight chunk loads that readers wait for, and sixteen chunks that are read ahead.
+        // that is enough to load eight chunks on demand and sixteen ahead of time.
         let [loads, read_ahead, reader_chunks, unsent_blocks] =
             [6, 3, 4, 4].map(|part| ReadBudget::new(memory.reader_bytes / part));
         let memory = ChunkMemory::new(memory.memory_bytes);

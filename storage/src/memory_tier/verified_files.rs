@@ -31,8 +31,8 @@ use crate::memory_use::buffer_pool::Pool;
 
 /// Most files that are remembered as verified. Each takes some 400 bytes of memory.
 const FILES_MAX: usize = 10_000;
-/// How long a verified file is read without hashing it again. Limits the effect of damage that the file's metadata does
-/// not show, such as damaged pages that another program has loaded from the disk.
+/// How long a verified file is read without hashing it again. The limit exists because the file's metadata does not
+/// show all damage. For example, another program may load damaged pages from the disk.
 const VERIFIED_FOR: Duration = Duration::from_mins(10);
 /// The file system type of tmpfs, from statfs(2).
 const TMPFS_MAGIC: u32 = 0x0102_1994;
@@ -110,8 +110,8 @@ impl VerifiedFiles {
         self.files.get(key).filter(|file| file.since.elapsed() < VERIFIED_FOR)
     }
 
-    /// Returns the record in which the caller marks the blocks of `file` that it verifies. It must be called before
-    /// these blocks are read. `None` if a later change of the file might go undetected.
+    /// Returns the record of the verified blocks of `file`, for the caller to update. Call this before reading the
+    /// blocks. `None` if a later change of the file might go undetected.
     pub(crate) fn entry(&self, object: ObjectKey, size: u64, path: PathBuf, file: &File) -> Option<Arc<VerifiedFile>> {
         let version = Version::of(file).filter(Version::is_reliable)?;
         let known = self.get(&(object, size)).filter(|known| known.version == version);

@@ -18,8 +18,7 @@ use crate::paths::{self, BackupName, BackupPart};
 /// Size limit in bytes of the object that names the owning cluster. A larger one is not read.
 const OWNER_MAX: u64 = 256;
 
-/// Access to the metadata backups in a store, and to the object that names the cluster that owns the store. Cheap to
-/// clone.
+/// Access to a store's metadata backups and to its owner object, which names the owning cluster. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct ClusterObjects(Arc<Inner>);
 
@@ -42,7 +41,7 @@ impl Backup {
 }
 
 impl ObjectTier {
-    /// Access to the metadata backups in this store, and to the object that names the cluster that owns it.
+    /// Access to this store's metadata backups and to its owner object, which names the owning cluster.
     pub fn cluster_objects(&self) -> ClusterObjects {
         ClusterObjects(Arc::clone(&self.inner))
     }

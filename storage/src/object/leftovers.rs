@@ -1,4 +1,4 @@
-//! Removes the files that killed processes have left in a store, and that do not appear in listings of objects.
+//! Removes the files that killed processes have left in a store. These files do not appear in listings of objects.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -29,8 +29,8 @@ pub(super) async fn remove(inner: &Inner, before: Timestamp) {
     }
 }
 
-/// Removes the test objects that gateways left in the bucket, if they were killed while testing its capabilities at
-/// start-up.
+/// Removes leftover test objects from the bucket. A gateway leaves them if it is killed while it tests the bucket's
+/// capabilities at start-up.
 async fn remove_probes(inner: &Inner, before: Timestamp) -> object_store::Result<()> {
     let probes: Vec<_> = inner.store.list(Some(&paths::PROBES.into())).try_collect().await?;
     for probe in probes.iter().filter(|probe| modified(probe) < before) {

@@ -50,8 +50,8 @@ pub(super) async fn begin(inner: &Inner, key: &ObjectKey) -> Result<Box<dyn Mult
     let store = Arc::clone(&inner.store);
     let uploads = Arc::clone(uploads);
     let mut upload = UploadById { store, uploads, path, id, record, next: 0, parts: Arc::default() };
-    // The upload is aborted if the file that records its id cannot be written. Without that file, no gateway could find
-    // and abort the upload after a crash.
+    // A file in the bucket records the upload's id. If that file cannot be written, the upload is aborted: no gateway
+    // could find and abort it after a crash.
     if let Err(record_error) = written {
         if let Err(error) = upload.abort().await {
             let error = &error as &dyn std::error::Error;

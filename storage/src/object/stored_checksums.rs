@@ -15,8 +15,7 @@ use crate::paths;
 /// Returns the checksums of a large object, from memory or from the store.
 pub(super) async fn load(inner: &Inner, key: &ObjectKey, size: u64) -> Result<Arc<Checksums>, StorageError> {
     let checksums = inner.checksums.get_or_load(key, read(inner, key, size)).await?;
-    // The cache key does not include the size, so the cached checksums may be those that another caller loaded for a
-    // different size.
+    // The cache key does not include the size, so another caller may have cached checksums for a different size.
     if checksums.size() == size {
         Ok(checksums)
     } else {

@@ -87,7 +87,7 @@ impl ObjectTier {
         check_marker(&self.inner.store).await
     }
 
-    /// Signs no more URLs, because the store rejects them.
+    /// Stops signing URLs. It is called if the store rejects signed URLs.
     pub(crate) fn stop_signing(&self) {
         self.inner.rejects_signed_urls.store(true, Ordering::Relaxed);
     }

@@ -25,7 +25,7 @@ use crate::object::error::translate;
 use crate::object::handle::Inner;
 use crate::paths;
 
-/// How many blocks of a file one call to a blocking thread reads. That is enough to make the cost of the call
+/// The number of file blocks that are read per call to a blocking thread. That is enough to make the cost of the call
 /// negligible, and still much less memory than a whole 4 MiB chunk.
 const BLOCKS_PER_CALL: usize = 4;
 
@@ -146,9 +146,9 @@ impl Blocks {
         Ok(Some(block))
     }
 
-    /// Reads all blocks of an object that was opened from its beginning, verifies them against its digest, and returns
-    /// their checksums. `keep` gets each block before it is verified, so the blocks may be used only after this has
-    /// returned `Ok`.
+    /// Reads all blocks of an object, verifies them against its digest, and returns their checksums. The object must
+    /// have been opened at its beginning. `keep` gets each block before it is verified, so the blocks may be used only
+    /// after this has returned `Ok`.
     pub(super) async fn verify_object(
         &mut self,
         keys: &ChecksumKeys,

@@ -1,5 +1,7 @@
 //! The implementation of `put`: splits the body into parts and commits it atomically.
 //!
+//! The arrows show how the bytes flow. The commit waits for both the parts and the checksums (one MAC per block).
+//!
 //! ```text
 //! body ─► MAC per block ─► part ─► part written (few at a time) ─┐
 //!           └► checksums, written first ──────────────► commit ◄─┘

@@ -1,5 +1,5 @@
-//! `roadstead rule`: lists, adds, removes and tries out the rules with which a virtual registry warns of, replaces,
-//! refuses or delays images.
+//! `roadstead rule`: lists, adds, removes and tries out a virtual registry's rules. A rule can warn about an image,
+//! replace it, refuse it or delay it.
 
 use std::fmt::Write as _;
 
@@ -35,7 +35,7 @@ except for slashes, and ** matches any characters. The most specific rule that m
 
 `roadstead upstream rules` sets the rules of an upstream, which decide whether that upstream is asked.";
 
-/// Number of past days whose pulls are checked to show what a new rule would have affected.
+/// To preview the effect of a new rule, it is tried on the pulls of this many past days.
 const TRIAL_DAYS: u32 = 28;
 
 #[derive(Debug, clap::Subcommand)]
@@ -142,8 +142,8 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
             let query = RuleTrialQuery { rule: rule.to_string(), days: Some(days.into()) };
             let request = v1::TRY_RULE.id(upstream.id).fields(&query);
             let trial = api.call(format!("try the rule at upstream {upstream}"), request).await?;
-            // The result is always summarised as if the rule were `deny`. An `allow` rule on an upstream causes
-            // refusals too: once one exists, all images that match no rule are denied.
+            // The result is always summarised as if the rule were `deny`. That also fits an `allow` rule on an
+            // upstream: once one exists, the upstream denies all images that match no rule.
             let rule = domain::Rule { effect: domain::Effect::Deny, ..rule };
             let text = summary(&trial, &rule, false) + &accounts(&trial, limit);
             CommandOutput::new(

@@ -183,7 +183,7 @@ fn output(explained: Received<Explanation>, done: &str) -> CommandOutput {
     CommandOutput::new(text, explained.into_json())
 }
 
-/// Renders the digests that the tag has pointed to as a table, and marks the one that pulls currently get.
+/// Renders a table of the digests that the tag has pointed to. The currently served digest is marked.
 fn history(explained: &Explanation) -> String {
     let line = |(position, seen): (usize, &TagDigest)| {
         let is_served = Some(&seen.digest) == explained.digest.as_ref() && explained.refused.is_none();

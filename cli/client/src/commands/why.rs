@@ -147,8 +147,8 @@ fn paragraph(indent: usize, text: &str) -> String {
     wrapped(&cell(text), LINE_WIDTH - indent).iter().map(|line| format!("{:indent$}{line}\n", "")).collect()
 }
 
-/// Renders the recorded timeline of a failed or slow request: one line for each stage, with the details below it. A
-/// stage that failed is marked with `!`.
+/// Renders the recorded timeline of a failed or slow request. Each phase of the request gets one line, with its details
+/// below it. A failed phase is marked with `!`.
 pub(crate) fn outline(story: &Story) -> String {
     let mut text = String::new();
     for stage in &story.outline {

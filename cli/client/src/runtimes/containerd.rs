@@ -6,7 +6,7 @@ use super::{Address, ConfigurationSnippet, Machine, MirrorPath, MirrorState, ent
 
 /// containerd's configuration folder, relative to `/etc`. It contains a folder for each registry host.
 pub(super) const FOLDER: &str = "containerd/certs.d";
-/// The folder in `certs.d` whose `hosts.toml` containerd uses for every registry that has no folder of its own.
+/// The fallback folder in `certs.d`. containerd uses its `hosts.toml` for every registry without a folder of its own.
 pub(crate) const ANY: &str = "_default";
 
 /// Reads all `hosts.toml` files. Returns each with the name of its folder, which is the registry host.

@@ -175,7 +175,7 @@ impl Runtime {
         }
     }
 
-    /// Whether the client tells a mirror which registry it means, by `?ns=`.
+    /// Whether the client sends the original registry's host to a mirror, as in `?ns=docker.io`.
     pub(super) fn names_registry(self, program: &Path) -> bool {
         match self {
             Self::Docker => docker::is_at_least(program, docker::NAMES_REGISTRY_SINCE),

@@ -26,8 +26,8 @@ const KINDS: [ObjectKind; 6] = [
     ObjectKind { name: "signing key", collection: "signing_keys", parameter: None, list: "key signing" },
 ];
 
-/// Builds the message for a 404: the objects that the request names, and the commands that list existing ones. `path`
-/// is the endpoint's path template, which contains `{id}`.
+/// Builds the message for a 404. It names the requested objects, and suggests commands to list the existing ones.
+/// `path` is the endpoint's path template, which contains `{id}`.
 pub(super) fn describe(path: &str, arguments: &Arguments) -> String {
     let id = |kind: &ObjectKind| {
         if path.contains(&format!("/{}/{{id}}", kind.collection)) {

@@ -130,8 +130,7 @@ impl Connection {
         Self::new(url, token, origin, ca.as_deref())
     }
 
-    /// Creates the connection for a saved login. Reads the token file and the certificate authorities that the login
-    /// names.
+    /// Creates the connection for a saved login. If the login refers to a token file or a CA file, reads those files.
     pub fn of_login(login: Login) -> Result<Self, ServerAccessError> {
         let Login { url, token, ca } = login;
         let (token, origin) = match token {

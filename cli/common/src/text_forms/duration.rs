@@ -28,7 +28,7 @@ impl FromStr for DurationText {
 }
 
 impl fmt::Display for DurationText {
-    /// Formats the duration in the largest of hours, minutes and seconds that divides it evenly. One day is `24h`,
+    /// Formats the duration as a whole number of hours if possible, else of minutes, else of seconds. One day is `24h`,
     /// because the documented defaults are written that way.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let millis = self.0.as_millis();

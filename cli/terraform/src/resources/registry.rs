@@ -22,9 +22,9 @@ fn upstream_ids(object: &Object) -> Vec<Value> {
     field(object, "upstream_ids").as_array().cloned().unwrap_or_default()
 }
 
-/// Returns the upstreams that the registry has on the server, that belong to other groups, and that are not in `known`.
-/// Each comes with its index in the registry's list. Only an admin can add such an upstream, so an apply with a
-/// non-admin token must not remove it. Empty if the caller is an admin.
+/// Returns the registry's upstreams that belong to other groups and are not in `known`. Each comes with its index in
+/// the registry's list on the server. Only an admin can add such an upstream, so an apply with a non-admin token must
+/// not remove it. Empty if the caller is an admin.
 async fn added_by_admin(
     server: &Server<'_>,
     registry: &Object,
@@ -61,9 +61,9 @@ fn rules(value: &Value) -> Vec<Rule> {
     serde_json::from_value(value.clone()).unwrap_or_default()
 }
 
-/// Hides from Terraform the rules that `roadstead tag pin` and `roadstead tag release` have added, so that they do not
-/// show as drift: removes them from `actual` unless they are in `state`. During an import there is no state yet, and
-/// all rules are kept.
+/// `roadstead tag pin` and `roadstead tag release` add rules to a registry. This removes those rules from `actual`
+/// unless they are in `state`, so that Terraform does not show them as drift. During an import there is no state yet,
+/// and all rules are kept.
 fn without_manual_rules(state: &Value, mut actual: Value) -> Value {
     if let (true, Value::Array(items)) = (state.is_array(), &mut actual) {
         let declared = rules(state);
@@ -182,8 +182,8 @@ impl Resource for Registry {
         self.complete(server, prior, settings).await
     }
 
-    /// Removes all upstreams from the registry before deleting it. Otherwise the API would also delete the upstreams
-    /// that only this registry uses, which are separate Terraform resources.
+    /// Removes all upstreams from the registry before deleting it. Otherwise the API would also delete the registry's
+    /// unshared upstreams, although they are separate Terraform resources.
     async fn delete(&self, server: &Server<'_>, id: u64) -> Result<(), Failure> {
         if self.read(server, id).await?.is_some() {
             let none = UpstreamOrder { upstream_ids: Vec::new(), open_shared_upstreams: None };

@@ -52,8 +52,8 @@ Attribute::of(&spec::TOKEN, "expires_at").replaces(),
         server.get(v1::SHOW_TOKEN.id(id)).await
     }
 
-    /// Fails the plan if it would create a token whose `expires_at` is in the past. The server would reject the token
-    /// too, but only during the apply, when Terraform may already have revoked the token that it replaces.
+    /// Fails the plan if it would create a token with an `expires_at` in the past. The server would reject the token
+    /// too, but only during the apply. By then, Terraform may already have revoked the old token.
     fn check_plan(&self, prior: Option<&Object>, planned: &Values, _config: &Values) -> Result<(), Failure> {
         let expires_at = field(&planned.known, "expires_at").as_str().and_then(Time::parse);
         let has_expired = expires_at.is_some_and(|at| at <= SystemClock.now());

@@ -133,9 +133,9 @@ impl Resource for Upstream {
         server.send(v1::UPDATE_UPSTREAM.id(id).unchecked_fields(fields.into())).await
     }
 
-    /// Deletes the upstream, unless a registry still depends on it: a registry of another group, or one in which the
-    /// upstream reserves image names (`owns`). The check is needed because Terraform deletes an upstream before it
-    /// updates the registries that used it, and that update may fail.
+    /// Deletes the upstream, unless a registry still depends on it. A registry counts if it belongs to another group,
+    /// or if the upstream reserves image names in it (`owns`). The check is needed because Terraform deletes an
+    /// upstream before it updates the affected registries, and that update may fail.
     async fn delete(&self, server: &Server<'_>, id: u64) -> Result<(), Failure> {
         let upstream = self.read(server, id).await?.unwrap_or_default();
         for link in field(&upstream, "registry_upstreams").as_array().into_iter().flatten() {

@@ -33,8 +33,8 @@ pub enum Subject {
     ClaimRule(u64),
     /// A CI job that signed in with a GitLab job token. Holds the path of its project.
     Project(String),
-    /// A person who signed in to the web interface by OIDC. Holds the ID of the rule that matched the person's claims,
-    /// and a text made of `sub` and issuer.
+    /// A person who signed in to the web interface by OIDC. The first field is the ID of the matching sign-in rule. The
+    /// second combines the OIDC `sub` claim and the issuer.
     Person(u64, String),
     Anonymous,
 }
@@ -59,7 +59,8 @@ pub struct JwtGrant {
     pub scopes: Option<Scopes>,
 }
 
-/// The lifetime of a new JWT. It ends no later than the credentials that it is issued for, which expire at `ends_at`.
+/// The lifetime of a new JWT: at most `longest`. The client's credentials expire at `ends_at`, and the JWT does not
+/// outlive them.
 pub fn lifetime(longest: Duration, ends_at: Option<Timestamp>, now: Timestamp) -> Duration {
     let remaining = ends_at.map_or(u64::MAX, |end| end.0.saturating_sub(now.0));
     longest.min(Duration::from_millis(remaining))

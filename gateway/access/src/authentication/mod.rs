@@ -222,7 +222,7 @@ impl AuthenticatedPrincipal {
         }
     }
 
-    /// When the credentials expire, if known. No JWT that is issued for them lives longer.
+    /// When the credentials expire, if known. A JWT issued in exchange for them expires no later.
     pub fn ends_at(&self) -> Option<Timestamp> {
         let source = match &self.source {
             PrincipalSource::Token(token) => token.expires_at,
@@ -371,8 +371,8 @@ fn unexpired(token: &Arc<Token>, now: Timestamp) -> Result<&Arc<Token>, AuthErro
 
 /// Returns the principal of a Roadstead JWT, with its current group and role.
 fn of_jwt(jwt: Arc<VerifiedJwt>, snapshot: &Snapshot, now: Timestamp) -> Result<Principal, AuthError> {
-    // If a JWT has more time left than any JWT is issued with, the clock of the issuing gateway was ahead. Such a JWT
-    // is refused.
+    // A JWT is refused if its remaining time exceeds the maximum lifetime of a JWT. That happens if the clock of the
+    // issuing gateway was ahead.
     let is_from_the_future = jwt.expires_at.since(now) > limits::LOGIN_TOKEN_LIFETIME + limits::CLOCK_LEEWAY;
     if now >= jwt.expires_at || is_from_the_future || snapshot.signing.of(jwt.key, now).is_none() {
         return Err(AuthError::Unknown);

@@ -13,8 +13,8 @@ pub struct Scopes(Vec<RepositoryAddress>);
 
 impl Scopes {
     /// Parses the `scope` parameters of a token request into a list of repositories without duplicates. Each parameter
-    /// may hold several scopes. Scopes other than pulls are ignored, because only pulls are ever granted. A repository
-    /// name that names no virtual registry is assigned to `registry`.
+    /// may hold several scopes. Scopes other than pulls are ignored, because only pulls are ever granted. If a scope
+    /// does not select a virtual registry, `registry` is used.
     pub fn requested<'a>(parameters: impl Iterator<Item = &'a str>, registry: Option<RegistryId>) -> Self {
         let mut addresses = Vec::new();
         for scope in parameters.flat_map(str::split_ascii_whitespace) {

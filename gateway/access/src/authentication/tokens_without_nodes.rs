@@ -9,8 +9,8 @@ use roadstead_metadata::configuration_watch::Snapshots;
 /// not learn of revocations meanwhile.
 const MAX_DISCONNECTED_AUTH: Duration = Duration::from_hours(1);
 
-/// Whether all credentials are refused, because the gateway could not learn of a revocation for longer than
-/// [`MAX_DISCONNECTED_AUTH`].
+/// Whether the gateway has been cut off from the metadata nodes for longer than [`MAX_DISCONNECTED_AUTH`]. It then
+/// refuses all credentials, because it may have missed a revocation.
 pub fn is_disconnected_too_long(snapshots: &Snapshots) -> bool {
     snapshots.disconnected_for() > MAX_DISCONNECTED_AUTH
 }

@@ -56,9 +56,9 @@ pub(super) fn other_owner<'a>(view: &'a RegistryView, repository: &RepositoryNam
     view.upstreams.iter().find(|view| view.policy.excludes(repository))
 }
 
-/// Finds another upstream if the one that the client selected with `?ns=` is restricted to other repository names. The
-/// substitute is the next upstream with the same address, or one that serves the same namespace. This lets a remote
-/// registry be linked twice: once for private images and once for public ones.
+/// Finds a substitute for the upstream selected by the client's `?ns=` parameter, if that upstream is restricted to
+/// other repository names. The substitute is the next upstream with the same address, or one that serves the same
+/// namespace. This lets a remote registry be linked twice: once for private images and once for public ones.
 pub(super) fn substitute(
     whole: &RegistryView,
     namespace: &Namespace,

@@ -90,8 +90,8 @@ pub fn decide(
     }
 }
 
-/// The account name that the team-specific rules of a registry are matched against. A principal of another group counts
-/// as anonymous, because its account may have the same name as one in the registry's group.
+/// Returns the principal's account name, for matching against the team-specific rules of a registry. A principal of
+/// another group counts as anonymous, because its account may have the same name as one in the registry's group.
 fn account_in(registry: &Registry, principal: &Principal) -> String {
     let is_foreign = matches!(principal, Principal::Authenticated(signed) if !signed.can_see(registry.group));
     let name = if is_foreign { Principal::Anonymous.name() } else { principal.name() };

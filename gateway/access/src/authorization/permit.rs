@@ -103,8 +103,8 @@ impl Permit {
         Self { registry: Arc::new(self.registry.with_upstreams(Vec::new())), denial, may_be_official: false, ..self }
     }
 
-    /// Authorises the pull of the image that `rule` serves instead of `repository`. A one-word replacement name never
-    /// falls back to Docker Hub's `library/<name>`, because that could be the image that is being replaced.
+    /// Authorises the pull of a replacement image: `rule` serves it instead of `repository`. A one-word replacement
+    /// name never falls back to Docker Hub's `library/<name>`, because that could be the replaced image itself.
     fn replacement(
         &self,
         whole: &Arc<RegistryView>,
@@ -130,9 +130,9 @@ impl Permit {
         Some(Self { whole: None, may_be_official: false, replaced: Some(Arc::new(replaced)), ..permit })
     }
 
-    /// Authorises pulls from each repository that a `replace` rule serves in place of this one. This is needed because
-    /// a client requests the manifests, layers and signatures of a replacement by digest, under the original repository
-    /// name.
+    /// A `replace` rule can serve another repository in place of the requested one. This authorises pulls from each
+    /// such replacement. It is needed because a client requests the manifests, layers and signatures of a replacement
+    /// by digest, under the original repository name.
     pub fn replacements(&self) -> Vec<Self> {
         let mut permits: Vec<Self> = Vec::new();
         let Some(whole) = self.whole.as_ref().filter(|whole| !whole.registry.rules.is_empty()) else { return permits };

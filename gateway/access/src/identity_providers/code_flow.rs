@@ -1,4 +1,6 @@
 //! Sign-in of people: the authorization code flow (OpenID Connect Core 1.0 section 3.1) with PKCE (RFC 7636).
+//! The diagram shows the steps from left to right. In the last step, a configured rule maps the claims of the ID token
+//! to a group and a role.
 //!
 //! ```text
 //!   browser ──► provider ──► code ──► token endpoint ──► ID token ──► claim rule ──► group, role
@@ -47,7 +49,8 @@ const PROTOCOL_CLAIMS: [&str; 12] =
 
 const NO_ENDPOINTS: &str = "it has no authorization_endpoint and token_endpoint with HTTPS or the scheme of the issuer";
 
-/// The random values and the redirect URI of one OIDC sign-in. They must be given only to the browser that began it.
+/// The random values and the redirect URI of one OIDC sign-in. Only the browser that began the sign-in may receive
+/// them.
 #[derive(Serialize, Deserialize)]
 pub struct Attempt {
     /// The OAuth `state`. The provider sends it back with the code, and the caller must check that the two are equal.
@@ -70,8 +73,8 @@ pub enum SignInError {
     Refused(String),
     #[error("the ID token is refused: {0}")]
     IdToken(String),
-    /// The ID token is valid, but no rule grants the person access. `claims` lists the names and values that such a
-    /// rule could match.
+    /// The ID token is valid, but no rule grants the person access. `claims` lists the token's claims, to help with
+    /// writing such a rule.
     #[error("no claim rule matches {name}")]
     NoRule { name: String, claims: Vec<(String, String)> },
 }

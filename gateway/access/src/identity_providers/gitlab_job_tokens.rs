@@ -28,8 +28,8 @@ use crate::authentication::error::AuthError;
 use crate::authentication::jwt::Subject;
 use crate::identity_providers::external_identity::ExternalIdentity;
 
-/// How long a job that GitLab confirmed is accepted without another request. Docker signs in for each image of a job. A
-/// job that has ended can sign in for at most this long.
+/// After GitLab has confirmed a job, its token is accepted for this long without asking GitLab again. This saves
+/// requests, because Docker signs in for each image. A finished job can therefore still sign in for at most this long.
 const JOB_VALIDITY: Duration = Duration::from_mins(1);
 /// How long a confirmed job is accepted while GitLab is unavailable. A restart of GitLab takes a few minutes.
 const JOB_STALE_IF_ERROR: Duration = Duration::from_mins(5);
@@ -133,8 +133,8 @@ impl GitLabJobs {
         let stale = cached.filter(|(job, at)| job.is_some() && now.since(*at) < JOB_STALE_IF_ERROR);
         let lookup = self.lookups.run(key, request);
         let lookup = async {
-            // Keeps `waiting` alive until the lookup ends. It shows the queued request to GitLab that its client is
-            // still there.
+            // Keeps `waiting` alive until the lookup ends. The queued request to GitLab checks it to see whether the
+            // client is still connected.
             let _waiting = waiting;
             let cancelled = || ProviderError::of(instance, ProviderErrorKind::Cancelled);
             lookup.await.map_or_else(|_| Err(cancelled()), |(job, _)| job)

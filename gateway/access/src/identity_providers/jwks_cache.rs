@@ -1,4 +1,5 @@
-//! Fetches the keys of identity providers and caches them.
+//! Fetches the keys of identity providers and caches them. Each line below shows a state of the cached keys on the
+//! left, and what happens in that state on the right.
 //!
 //! ```text
 //!   younger than an hour ───────────────────► used
@@ -28,8 +29,8 @@ use super::request::{self, ProviderError, ProviderErrorKind};
 pub(super) const PROVIDER_METADATA_TTL: Duration = Duration::from_hours(1);
 /// How long cached keys are used while the provider is unavailable. A day is enough to notice the outage.
 const PROVIDER_KEYS_STALE_IF_ERROR: Duration = Duration::from_hours(24);
-/// Shortest interval between two fetches while cached keys are usable. A new key is accepted within half a minute, and
-/// invented key ids cost the provider two requests a minute.
+/// The shortest interval between two fetches of a provider's keys, while the cached keys are usable. A new key is
+/// therefore accepted within half a minute. Tokens with invented key IDs cause at most two requests a minute.
 const PROVIDER_KEYS_FETCH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Where a provider's signing keys are fetched from. Providers with an equal value share one cache entry.

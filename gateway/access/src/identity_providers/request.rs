@@ -1,5 +1,5 @@
-//! Sends one request to a CI system, limited in time and size. The address comes from an admin, or from a provider that
-//! an admin configured.
+//! Sends one request to a CI system, with limits on time and size. The address is trusted: an admin has configured it,
+//! or a configured identity provider has published it.
 
 use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_TYPE};

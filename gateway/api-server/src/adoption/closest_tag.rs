@@ -1,4 +1,5 @@
-//! Chooses which tag of a hardened (security-minimised) image to propose in place of a tag that clients have pulled.
+//! Given a tag that clients have pulled, chooses the closest tag of a hardened (security-minimised) image. That tag is
+//! proposed as a replacement.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -13,7 +14,7 @@ const VERSIONS_MAX: usize = 10;
 /// Tag suffixes of images that behave differently from the plain image. A `-dev` tag is proposed only as the
 /// replacement of a `-dev` tag, and a `-fips` tag only for a `-fips` tag.
 const SPECIAL_VARIANTS: [&str; 2] = ["dev", "fips"];
-/// The distribution that Docker's official images are based on if their tag names none.
+/// Docker's official images are based on this Linux distribution, unless their tag names another one.
 const DEFAULT_DISTRIBUTION: &str = "debian";
 
 /// Returns `pulled` if `listed` has it, and otherwise the most similar listed tag that begins with the same version.

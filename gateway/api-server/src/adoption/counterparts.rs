@@ -1,5 +1,5 @@
-//! Decides which repositories are searched for the counterpart of a pulled image: the hardened image that could replace
-//! it.
+//! Decides which repositories are searched for the counterpart of a pulled image. A counterpart is a hardened
+//! (security-minimised) image that could replace the pulled one.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use roadstead_proto::image::namespace::Namespace;
 
 use super::weeks::PulledImage;
 
-/// Public registries other than Docker Hub. A repository name at one of them is treated as public if its upstream pulls
-/// without credentials.
+/// The hosts of public registries other than Docker Hub. If an upstream pulls from one of these hosts without
+/// credentials, its repository names count as public.
 const PUBLIC_HOSTS: [&str; 6] =
     ["quay.io", "ghcr.io", "gcr.io", "mcr.microsoft.com", "registry.k8s.io", "public.ecr.aws"];
 /// The maximum number of upstreams per group that are searched for hardened replacements of pulled images. Each of them
@@ -45,9 +45,9 @@ impl Candidate {
 #[derive(Default)]
 pub(super) struct GroupUpstreams {
     views: BTreeMap<UpstreamId, Arc<UpstreamView>>,
-    /// A cache of the configured mappings from images to their hardened replacements. The key is the upstream that
-    /// images came from. The value has the mappings of each hardened upstream, prepared for the host names of the key's
-    /// upstream.
+    /// Caches the configured mappings from images to their hardened replacements, keyed by the images' original
+    /// upstream. A value lists each hardened upstream with its mappings. These are prepared for the host names of the
+    /// original upstream.
     exceptions: HashMap<UpstreamId, Vec<(Arc<UpstreamView>, CounterpartExceptions)>>,
 }
 
@@ -88,14 +88,15 @@ impl GroupUpstreams {
         });
         let exception = qualified
             .iter()
-            // Another group's mappings to hardened images are not applied to a name that may be private. That group
-            // could learn the name letter by letter, by observing which of its mappings match.
+            // If a repository name may be private, it is not matched against another group's mappings to hardened
+            // images. That group could otherwise learn the name letter by letter, by observing which of its mappings
+            // match.
             .filter(|(view, _)| view.other_group.is_none() || !may_be_private)
             .find_map(|(view, exceptions)| Some((view, exceptions.find(&image.repository, image.tag.as_ref())?)));
         let mut candidates: Vec<Candidate> = match exception {
             Some((view, exception)) => exception.counterpart.iter().map(|name| by_exception(view, name)).collect(),
-            // A name that may be private is not looked up, because the request for its tag list would reveal it to the
-            // hardened upstream.
+            // If a repository name may be private, it is not looked up. The request for its tag list would reveal the
+            // name to the hardened upstream.
             None if may_be_private => Vec::new(),
             None => self.by_name(&image.repository),
         };

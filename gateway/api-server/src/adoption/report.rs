@@ -1,5 +1,5 @@
-//! Adds up pulls by week, team and image, and by whether the image is hardened or has a counterpart (a hardened image
-//! that could replace it).
+//! Adds up pulls by week, team and image. The sums distinguish hardened (security-minimised) images, images with a
+//! hardened replacement, and all others.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -25,7 +25,7 @@ use super::work_limit::WorkLimit;
 
 /// How long one report waits in total for the tag lists of hardened upstreams.
 const LISTS_WAIT: Duration = Duration::from_secs(5);
-/// Maximum number of images for which one report searches a hardened replacement.
+/// One report looks for hardened replacements of at most this many images.
 const IMAGES_MAX: usize = 20_000;
 /// Maximum number of teams in a report. Each team has counts for every week.
 const TEAMS_MAX: usize = 2_000;

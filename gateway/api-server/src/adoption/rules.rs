@@ -1,5 +1,5 @@
-//! Adds two things to each image of the adoption report: the registry's rules that apply to it, and the name by which a
-//! new rule would refer to its hardened replacement.
+//! Adds two things to each image in the report on hardened images. The first is the registry's rules for that image.
+//! The second is the name of its hardened replacement, in the form that a new rule would use.
 
 use roadstead_api::{Adoption, AppliedRule, Counterpart};
 use roadstead_metadata::snapshot::{RegistryView, Snapshot};

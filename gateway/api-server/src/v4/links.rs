@@ -1,5 +1,5 @@
-//! The handlers for links, which say which virtual registries use which upstreams, and in which order. They are
-//! GitLab-compatible, except for the `/api/v1` handler that links an upstream of another group.
+//! The handlers for links. A link adds an upstream to a virtual registry, at a position in the lookup order. The
+//! handlers are GitLab-compatible, except for one in `/api/v1` that links an upstream of another group.
 
 use roadstead_api::{self as api, LinkFields, LinkPosition, SharedLinkFields, v1, v4};
 use roadstead_proto::configuration::Configuration;

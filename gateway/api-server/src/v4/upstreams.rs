@@ -94,8 +94,8 @@ pub(crate) async fn new_settings(call: &SettingsCall, spec: UpstreamSpec) -> Res
     Ok(settings)
 }
 
-/// An upstream password is refused if it contains one of this server's own secrets, but only secrets of at least this
-/// length are checked. A password could contain a shorter secret by chance, and the refusal would help to guess it.
+/// An upstream password is refused if it contains one of this server's own secrets. Secrets shorter than this are not
+/// checked. A password could contain a short secret by chance, and the refusal would help to guess it.
 const OWN_SECRET_MIN: usize = 16;
 
 /// Whether a password contains a token of this server, its secret key, or one of its `other` secrets.
@@ -105,9 +105,9 @@ pub fn has_own_secret(password: &str, snapshot: &Snapshot, keyring: &Keyring, ot
     embedded_secrets::any_part(password, is_own) || other.any(|own| embedded_secrets::has_secret(password, own))
 }
 
-/// Reads the upstream credentials from an API request. A password that contains a token or key of this server is
-/// refused, because the upstream would receive it. A client could be tricked into sending one, if it reads the password
-/// from a file or variable that another person has named.
+/// Reads the upstream credentials from an API request. A password is refused if it contains a token or key of this
+/// server, because the upstream would receive it. This can happen by trickery: an attacker may choose the file or
+/// variable from which a client reads the password.
 pub(super) fn credentials(call: &SettingsCall, fields: &ConnectionFields) -> Result<CredentialParams, ApiError> {
     // `CredentialParams::new` validates the lengths. It runs first, because the lengths bound the cost of searching the
     // password for this server's own secrets.
@@ -215,7 +215,7 @@ fn changed(call: &SettingsCall, fields: &UpstreamSpec, upstream: &Upstream) -> R
     Ok(settings)
 }
 
-/// Updates an upstream with the settings that the closure `settings` computes from its current state. Retries if
+/// Updates an upstream. The closure `settings` computes the new settings from the upstream's current state. Retries if
 /// another client changed the upstream at the same time.
 pub(crate) async fn amend(
     call: &Call,

@@ -29,8 +29,8 @@ pub struct PassedClusters {
     pub has_returned: bool,
 }
 
-/// The names of this cluster in `CDN-Loop`. It sends the first one, and also recognises the others, which are its
-/// former names.
+/// The names of this cluster in the `CDN-Loop` header. The first is the current name, and is sent to upstreams. The
+/// others are former names, and are only recognised.
 #[derive(Debug, Clone)]
 pub struct ClusterNames(Arc<[String]>);
 

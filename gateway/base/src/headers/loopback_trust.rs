@@ -1,5 +1,5 @@
-//! Decides whether a request to a loopback address comes from a program on this machine, which needs no token by default. Requests of
-//! proxies and of web pages reach that address too.
+//! Decides whether a request to a loopback address comes from a program on this machine. By default, such a program
+//! needs no token. The check is needed because proxies and web pages can reach a loopback address too.
 
 use std::net::IpAddr;
 

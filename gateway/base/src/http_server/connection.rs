@@ -65,8 +65,8 @@ static PROTOCOL: LazyLock<auto::Builder<TokioExecutor>> = LazyLock::new(|| {
         .max_buf_size(REQUEST_HEADERS_MAX_BYTES)
         .http2()
         .timer(TokioTimer::new())
-        // The HTTP/2 limits below bound the memory that a client can occupy by opening streams and not reading the
-        // responses.
+        // A client could occupy memory by opening many HTTP/2 streams and not reading the responses. The limits below
+        // restrict that memory.
         .max_concurrent_streams(STREAMS_MAX)
         .max_send_buf_size(SEND_BUFFER)
         .initial_stream_window_size(RECEIVE_WINDOW)
@@ -94,7 +94,7 @@ pub(super) struct ClientConnection {
     /// `begun` counts received requests, and `ended` those whose responses were sent or dropped.
     begun: AtomicU32,
     ended: AtomicU32,
-    /// Counts the response frames that were sent, and the requests that began on an idle connection.
+    /// A counter that increases for each sent response frame, and whenever a request begins on an idle connection.
     progress: AtomicU32,
     /// The requested [`CloseMode`] as a number, or 0 if the connection is not being closed.
     close_mode: AtomicU8,
@@ -278,8 +278,8 @@ impl Drop for RunningRequest {
 /// saves an allocation for every response.
 struct RunningBody {
     body: Body,
-    /// Whether the client is authenticated. That selects the memory budget for response data that the client has not
-    /// read yet. `None` if the body limits its own memory use.
+    /// Whether the client is authenticated. Authenticated and anonymous clients have separate memory budgets for unread
+    /// response data. `None` if the body limits its own memory use.
     counted_for: Option<Authorized>,
     /// The part of the current frame of `body` that has not been sent to the client yet.
     unread: Option<UnreadFrame>,

@@ -18,14 +18,14 @@ use tracing::warn;
 
 use crate::telemetry::log_limit::LogLimit;
 
-/// The maximum number of bytes that one [`UnreadAnswers`] budget holds for responses that clients have not read yet.
+/// The size of one [`UnreadAnswers`] budget, in bytes. It limits the response data that clients have not read yet.
 const UNREAD_MAX: usize = 64 * 1024 * 1024;
 /// Large responses are sent in pieces of this size. Smaller responses are exempt from the memory budget for responses
 /// that clients have not read yet. The exemption covers nearly all manifests, and is bounded because a connection has
 /// at most a hundred concurrent responses.
 const PIECE_BYTES: usize = 16 * 1024;
-/// The size of the pieces in which a response is sent on a connection that has had no authorized request. Other
-/// connections use `PIECE_BYTES`.
+/// If a connection has had no authorized request, responses are sent in pieces of this size. Other connections use
+/// `PIECE_BYTES`.
 const UNAUTHORIZED_PIECE_BYTES: usize = 2 * 1024;
 
 /// A response extension that exempts the body from the budget for unread responses, because the body limits its memory

@@ -75,8 +75,8 @@ impl Requester {
 #[derive(Debug, Clone)]
 pub struct Requesters(Arc<watch::Sender<Vec<Requester>>>);
 
-/// The maximum number of clients that queue at the concurrency limit on behalf of one shared piece of work. More are
-/// not needed, because one of so many is soon admitted.
+/// Several clients can wait for one shared piece of work, such as a download. At most this many of them queue at the
+/// concurrency limit. That is enough, because the work starts as soon as any one is admitted.
 const REQUESTERS_MAX: usize = 64;
 
 impl Requesters {
@@ -317,7 +317,7 @@ pub struct SourceLimits {
 /// How the slots of a group are shared.
 #[derive(Debug, Clone)]
 struct GroupShares {
-    /// Limits each client to two thirds of the group's concurrent upstream requests, summed over all upstreams.
+    /// One client may use at most two thirds of the group's concurrent upstream requests, summed over all upstreams.
     clients: ConcurrencyLimits<ClientKey>,
     /// Shares the group's concurrent requests between pairs of client and upstream account, so that a client's requests
     /// to a slow upstream do not block its requests to another one.

@@ -16,8 +16,8 @@ use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::image::namespace::Namespace;
 
-/// The registry ID that stands for an unknown path prefix. No registry has this ID, so the client gets the same
-/// response as for a registry that it may not see.
+/// A placeholder registry ID for an unknown path prefix. No registry has this ID, so an unknown prefix gets the same
+/// response as a registry that is hidden from the client.
 pub const NO_REGISTRY: RegistryId = RegistryId(u64::MAX);
 
 /// The text is not a valid registry id.

@@ -1,4 +1,5 @@
-//! The certificates and tokens that a process watches: the days until each expires, as metrics and as warnings in the log.
+//! Watches when the certificates and tokens of a process expire. The days left are reported as metrics and as warnings
+//! in the log.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use roadstead_proto::records::story::{Cause, Step};
 const ASKED: &str = "is asked.";
 const MAY_ANSWER: &str = "may answer:";
 
-/// What a step is about. The summary of a recorded pull shows one stage for each topic.
+/// What a step is about. The summary of a recorded pull groups its steps by topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Topic {
     Access,

@@ -172,8 +172,8 @@ impl Exporter for TraceExport {
         events.events = span.steps.into_iter().map(|step| event(step, start_time)).collect();
         let error = span.error.map(|kind| KeyValue::new("error.type", kind));
         self.processor.on_end(SpanData {
-            // The trace of a failed request is exported even if it was not sampled, so every exported span is marked as
-            // sampled.
+            // Every exported span is marked as sampled. This includes the spans of failed requests, which are exported
+            // whatever the sampling decision was.
             span_context: span_context(TraceContext { is_sampled: true, ..span.context }, false),
             parent_span_id: span.parent.unwrap_or_default().into(),
             parent_span_is_remote: span.kind == SpanKind::Server && span.parent.is_some(),

@@ -38,8 +38,8 @@ pub struct ClockCheck {
 }
 
 impl ClockCheck {
-    /// The clocks in the cluster that differ from the raft leader's clock, and this gateway's clock if it differs from
-    /// the reference clock.
+    /// Lists the wrong clocks. A clock in the cluster is wrong if it differs from the raft leader's. This gateway's
+    /// clock is also compared with that of the bucket or the upstreams.
     pub fn wrong_clocks(&self) -> Vec<WrongClock> {
         self.session.fleet().wrong_clocks.iter().cloned().chain(self.clock.compare().and_then(Result::err)).collect()
     }

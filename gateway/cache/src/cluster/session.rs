@@ -36,8 +36,8 @@ pub struct Session {
     random: fn() -> u64,
     /// Notified when the metadata becomes available again.
     recovered: Notify,
-    /// The ID of this gateway's most recent cluster session that has ended. Download leases from that session or an
-    /// earlier one may belong to other gateways by now.
+    /// The ID of this gateway's last ended session (its registration with the cluster). Download leases from that
+    /// session or an earlier one may belong to other gateways by now.
     ended: watch::Sender<SessionId>,
     /// The ID of this gateway's open cluster session, if any. The mutex is async because it is held while a session is
     /// opened, so that concurrent callers get the same session.
@@ -299,13 +299,14 @@ impl Session {
     }
 }
 
-/// Pause before the lease is requested again, if waiting for another gateway's lease to end has failed.
+/// If waiting for the end of another gateway's download lease fails, this gateway pauses this long before it requests
+/// the lease again.
 const RELEASE_PAUSE: Duration = Duration::from_millis(200);
 /// Pause before another attempt to release a lease.
 const RELEASE_RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Most attempts to record the result of a download in the metadata.
+/// Maximum number of attempts to record the result of a download in the metadata.
 const COMPLETE_ATTEMPTS: u32 = 5;
-/// The first pause before recording a download's result is retried. It doubles with each attempt.
+/// The pause after the first failed attempt to record a download's result. It doubles with each attempt.
 const COMPLETE_PAUSE: Duration = Duration::from_millis(50);
 
 impl HeldLease {

@@ -161,8 +161,8 @@ impl BlobSource {
         }
     }
 
-    /// The stored object that cannot be deleted while this value exists. For a download, it is the object in which the
-    /// downloaded bytes were stored, if any.
+    /// The stored object that this value protects from deletion. For a download, that object holds the downloaded
+    /// bytes, if they were stored.
     pub(super) fn kept_object(&self) -> Option<ObjectKey> {
         match &self.origin {
             ByteOrigin::Stored(location, _) => Some(location.key),

@@ -89,8 +89,8 @@ impl ContentAccessChecker {
             UpstreamAnswer::NotHere(miss) => return Admission::NotHere(miss),
         };
         if download.size().is_none() {
-            // Waits until the running download has its response headers, so that its size can be compared with the size
-            // that the probe has confirmed.
+            // Waits until the running download has its response headers, to compare its size with the size that this
+            // repository's upstream has stated.
             drop(tokio::time::timeout(self.answer_timeout, download.answered()).await);
         }
         // If the download's size differs from the size that this repository's upstream has confirmed, its bytes must
@@ -119,8 +119,8 @@ impl ContentAccessChecker {
         self.record_readers(download).await;
     }
 
-    /// Records in the metadata that the other repositories which shared this download may use the stored blob. They can
-    /// then serve the blob even while their upstream is unreachable.
+    /// Other repositories may have shared this download. This records in the metadata that they may use the stored
+    /// blob. They can then serve the blob even while their upstream is unreachable.
     pub(super) async fn record_readers(&self, download: &Download) {
         for reader in download.mark_recorded() {
             self.record(&reader).await;

@@ -58,8 +58,8 @@ impl DownloadLimits {
     }
 
     /// Waits until the concurrency limits allow a download from the upstream account `source`. All clients that want
-    /// the blob queue, and the download starts when the first of them is admitted. So a client or group whose other
-    /// downloads stall does not delay a blob that others request too.
+    /// the blob queue, and the download starts when the first of them is admitted. So one client's or group's stalled
+    /// downloads do not delay a blob that others request too.
     pub(super) async fn lead(&self, requesters: &Requesters, source: &SourceId) -> DownloadSlot {
         self.take(&self.leads, requesters, source).await
     }

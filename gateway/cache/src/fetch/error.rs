@@ -20,7 +20,7 @@ pub(crate) fn upstream_fault(view: &UpstreamView, fault: UpstreamFault) -> Fetch
 /// clients.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum FetchError {
-    /// All upstreams that may be asked answered that they do not have the content.
+    /// Every eligible upstream has answered that it does not have the content.
     #[error("no upstream of the registry has it")]
     NotFound,
     /// An upstream served this tag before and no longer has it. Upstreams later in the lookup order are not asked, so
@@ -30,9 +30,8 @@ pub enum FetchError {
         /// Display name of the upstream.
         upstream: String,
     },
-    /// An upstream does not have the tag, and the metadata store cannot be asked whether that upstream served it
-    /// before. Upstreams later in the lookup order are not asked, because they must not take over a tag that it has
-    /// served.
+    /// An upstream does not have the tag. It may have served the tag before, but the metadata store is unavailable to
+    /// check that. Later upstreams in the lookup order are not asked, so that they cannot take over the name.
     #[error(
         "upstream `{upstream}` does not have it now, and the metadata does not answer whether it delivered it before; no upstream below it is asked until then"
     )]
@@ -53,7 +52,7 @@ pub enum FetchError {
     /// More bytes arrived than the upstream announced, or than any blob may have.
     #[error("the blob is larger than {0} bytes")]
     TooLarge(u64),
-    /// The stated size of a blob differs from the one stated before.
+    /// A response states a different size for the blob than was stated earlier.
     #[error("the blob's size changed from {before} to {now} bytes")]
     SizeChanged { before: u64, now: u64 },
     /// The local buffer of a download (in memory or in a temporary file) could not be written or read.

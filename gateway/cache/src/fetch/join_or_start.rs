@@ -259,8 +259,8 @@ impl RunningDownloads {
     async fn record_access(&self, download: &Download) {
         let Some(began) = download.began().filter(|_| !download.has_no_bytes()) else { return };
         let reader = AdmittedReader { target: download.target().clone(), began };
-        // If the download that stores the blob is still running, the repository is added to it and recorded when it
-        // ends. Otherwise the repository is recorded now.
+        // Another download may still be storing the blob. If so, this repository's right to use the blob is recorded
+        // when that download ends. Otherwise it is recorded now.
         if self.find(&download.source, &download.digest()).is_none_or(|shared| shared.admit(reader.clone())) {
             self.coordinator.access().record(&reader).await;
         }

@@ -22,8 +22,8 @@ use super::peer::client::FOLLOW_METHOD;
 use super::peer::wire;
 use crate::cluster::session::Session;
 
-/// Number of events buffered for each gateway that reads a download. With two, the next event is ready when that
-/// gateway asks for it.
+/// Number of gRPC messages buffered for each gateway that reads a download. With two, the next message is ready when
+/// that gateway asks for it.
 const AHEAD: usize = 2;
 
 type FollowEvents = Pin<Box<dyn Stream<Item = Result<pb::FollowEvent, Status>> + Send>>;
@@ -95,8 +95,8 @@ fn message(event: Pb) -> pb::FollowEvent {
     pb::FollowEvent { event: Some(event) }
 }
 
-/// Sends the events of a download to another gateway, with the bytes from `offset` on. The final event is returned for
-/// the caller to send. `None` if the download cannot be relayed to its end.
+/// Relays a download to another gateway as gRPC messages, with the bytes from `offset` on. The final message is
+/// returned for the caller to send. `None` if the download cannot be relayed to its end.
 async fn send_events(
     download: &Arc<Download>,
     follower: &FollowerGuard,

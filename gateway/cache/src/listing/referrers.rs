@@ -90,8 +90,8 @@ impl Lister {
         Ok(ReferrersList { index, status, partial })
     }
 
-    /// The upstreams of the registry, with the one that has the subject manifest first. Also returns whether any
-    /// upstream is known to have it.
+    /// The upstreams of the registry, reordered: an upstream that has the manifest `subject` comes first. Also returns
+    /// whether any upstream is known to have that manifest.
     async fn subject_first(&self, permit: &Permit, subject: &Digest) -> (Vec<Arc<UpstreamView>>, bool) {
         let registry = permit.registry();
         let repository = permit.repository();

@@ -95,8 +95,8 @@ impl MetadataCache {
         CacheGeneration(self.generation.load(Ordering::SeqCst))
     }
 
-    /// A number that changes whenever this cache is cleared. It is part of the key under which concurrent requests
-    /// share a lookup, so that a request never joins a lookup that began before the cache was cleared.
+    /// A number that changes whenever this cache is cleared. Concurrent requests share a lookup only if they see the
+    /// same number. So no request joins a lookup from before the cache was cleared.
     pub fn last_purge(&self) -> CacheGeneration {
         CacheGeneration(self.purged_in.load(Ordering::SeqCst))
     }
@@ -362,8 +362,8 @@ impl MetadataCache {
             futures::future::join_all(tags.iter().map(|one| self.read_tag(one, repository, tag, Consistency::Local)));
         let (entries, route) = tokio::join!(entries, self.route(registry, repository, tag, Consistency::Local));
         let (Some(route), id) = (route, registry.registry.id) else { return tags };
-        // `route` records which upstream served the tag and which ones did not have it. It is applied only to upstreams
-        // whose tag entry could be read, because the others may have got the tag since.
+        // `route` names the upstream that served the tag, and those that did not have it. It is applied to an upstream
+        // only if that upstream's tag entry could be read. Otherwise the upstream may have got the tag since.
         for ((view, cached), _) in tags.iter().zip(entries).filter(|(_, read)| read.is_ok()) {
             let known = cached.get(id).absence.map(|(absence, routing)| (routing, absence.asked_at));
             let absence = route.not_here.iter().find(|absence| absence.upstream == view.upstream.id);
@@ -379,8 +379,8 @@ impl MetadataCache {
         tags
     }
 
-    /// Reads from the metadata which upstream of a registry serves a tag, and which upstreams before it in the order
-    /// did not have the tag. `None` if nothing is recorded, or if the metadata is unavailable.
+    /// Looks up how a registry serves a tag. The record names the serving upstream, and the earlier upstreams that did
+    /// not have the tag. `None` if nothing is recorded, or if the metadata is unavailable.
     pub async fn route(
         &self,
         registry: &RegistryView,
@@ -395,7 +395,7 @@ impl MetadataCache {
         self.meta.tag(&key, consistency).await.ok()?.route
     }
 
-    /// Writes to the metadata which upstream serves a tag in a registry. Normally this is written together with an
+    /// Records which of a registry's upstreams serves a tag. Normally this is written to the metadata together with an
     /// upstream's answer. This call covers tags that were served from the cache or from Docker Hub's `library/…`.
     pub async fn record_route(&self, key: TagKey, route: Route) {
         if let Err(error) = self.meta.propose(Command::RecordRoute(key, route)).await {

@@ -22,14 +22,15 @@ use roadstead_upstream::error::{UpstreamFault, UpstreamMiss};
 /// than clients keep retrying.
 const FAILED_DOWNLOAD_TTL: Duration = Duration::from_mins(10);
 
-/// How long a blob is not downloaded again after it has arrived damaged for the first time, the second time, and so on.
-/// There is no pause after the first time, which may be a transmission error.
+/// If a blob arrives damaged, it is not downloaded again for a while. These are the pauses after the first, second and
+/// further failures. The first pause is zero, because a single failure may be a transmission error.
 const DAMAGE_PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(5), Duration::from_secs(30)];
 
 /// When a gateway finds that an upstream has deleted an image, it repeats the news in its keep-alive messages for this
 /// long. This is longer than a change of the raft leader takes.
 const DELETION_REPORTED_FOR: Duration = Duration::from_secs(5);
-/// Maximum number of repositories with images deleted upstream that one keep-alive message reports.
+/// A keep-alive message reports the repositories whose upstream has deleted images. This limits their number per
+/// message.
 const REPORTED_DELETIONS_MAX: usize = 16;
 
 /// A read of the object store that fails after at least this long counts as timed out.
@@ -60,8 +61,8 @@ type Failure = Result<UpstreamMiss, UpstreamFault>;
 /// Remembers which upstreams recently did not have a manifest or blob, or failed.
 pub struct RecentFailures {
     pub(super) entries: Remembered<RequestKey, ((Epoch, CredentialId), Failure)>,
-    /// For each repository, when its upstream last lacked content that a cached manifest refers to. This indicates that
-    /// the upstream has deleted an image.
+    /// For each repository, when its upstream was last found to have deleted an image. A deletion is assumed if the
+    /// upstream lacks content that a cached manifest refers to.
     deleted_images: Cache<(UpstreamId, RepositoryName), Timestamp>,
     /// The content that this gateway has recently found deleted at an upstream. It is reported to the other gateways.
     reported: Mutex<Vec<Timed<EntryRef>>>,
@@ -139,7 +140,7 @@ impl RecentFailures {
         self.downloads.get(blob)
     }
 
-    /// When an upstream was last found to have deleted content that a cached manifest of this repository refers to.
+    /// When the upstream was last found to have deleted a part of one of this repository's cached images.
     pub fn image_deleted_at(&self, view: &UpstreamView, repository: &RepositoryName) -> Option<Timestamp> {
         if !self.has_deleted_images.load(Ordering::Relaxed) {
             return None;

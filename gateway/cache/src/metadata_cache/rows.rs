@@ -37,8 +37,8 @@ pub struct AccessibleContent {
 /// The metadata's rows about a digest, for the upstreams of a registry.
 #[derive(Debug, Default)]
 pub struct DigestLookup {
-    /// The upstreams for which the metadata says that the repository may use the stored content. Each comes with that
-    /// record and the content's location.
+    /// The upstreams through which the repository may use the stored content. Each comes with the metadata record of
+    /// that right, and with the content's location.
     pub known: Vec<(Arc<UpstreamView>, AccessibleContent)>,
     /// The upstreams that are not yet known to have the content. Their repository may use the stored copy once a
     /// request to the upstream confirms that it has the digest.

@@ -14,8 +14,8 @@ use roadstead_proto::configuration::registry::{Registry, RegistryId};
 use roadstead_proto::epoch::{Epoch, Revision};
 use roadstead_proto::time::Timestamp;
 
-/// The in-memory state of a tag at one upstream. Clones share the state. Clearing the cache detaches it, so an upstream
-/// answer that was requested earlier reaches only the requests that already hold a clone.
+/// The in-memory state of a tag at one upstream. Clones share the state. Clearing the cache detaches it. A late answer
+/// of the upstream then reaches only the requests that already hold a clone.
 #[derive(Debug, Clone, Default)]
 pub struct CachedTag(Arc<RwLock<SharedTag>>);
 
@@ -30,8 +30,8 @@ struct SharedTag {
     registries: BTreeMap<RegistryId, InRegistry>,
 }
 
-/// The part of a tag's state at an upstream that differs between the registries that use the upstream. The fields are
-/// described in [`TagAnswers`].
+/// Several registries can use the same upstream. This is the per-registry part of a tag's state at that upstream. The
+/// fields are described in [`TagAnswers`].
 #[derive(Debug, Clone, Copy, Default)]
 struct InRegistry {
     absence: Option<(Absence, Revision)>,

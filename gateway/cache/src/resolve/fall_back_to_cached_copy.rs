@@ -1,4 +1,4 @@
-//! When the cached copy of a tag is served because its upstream fails, or no longer has the tag.
+//! Decides when to serve the cached copy of a tag if its upstream fails or no longer has the tag.
 
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_upstream::error::UpstreamAnswer;

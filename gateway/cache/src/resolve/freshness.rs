@@ -27,7 +27,8 @@ use crate::metadata_cache::{CachedTag, MetadataCache, RequestKey, TagAnswers};
 
 /// How long a tag is served after it disappeared upstream (`on_not_found = stale`).
 const STALE_IF_NOT_FOUND: Duration = Duration::from_hours(24);
-/// How often a tag is checked within its validity, if its repository has images that were deleted upstream.
+/// If the upstream has deleted images of a repository, the repository's tags are checked this often, even while they
+/// are fresh.
 const DELETED_IMAGE_CHECK_EVERY: Duration = Duration::from_mins(1);
 
 /// A cached tag of one upstream, with the manifest that it points to.
@@ -138,9 +139,9 @@ impl CachedCopies {
     }
 
     /// The cached copy to serve if asking the upstreams for a tag has failed. It is used only if this registry has
-    /// served the tag before, or if every upstream that precedes the copy's upstream may be skipped. Otherwise it could
-    /// be the wrong image: it may have been cached for another registry, while a preceding upstream that is now down
-    /// has a different image of that name.
+    /// served the tag before, or if all earlier upstreams in the lookup order may be skipped. Otherwise it could be the
+    /// wrong image. It may have been cached for another registry, while an earlier, unreachable upstream has a
+    /// different image of that name.
     pub(super) async fn fallback_copy(&self, permit: &Permit, state: &TagState) -> Option<CachedCopy> {
         let copy = self.usable_copy(permit, state).await?;
         let was_served = state.upstreams.iter().any(|(_, cached)| cached.get(permit.registry_id()).served.is_some());

@@ -48,8 +48,8 @@ use upstream_lookup::UpstreamLookups;
 /// Maximum number of tags for which the last background refresh is remembered. About this many tags are pulled in 2.4
 /// hours, which is the refresh window of a tag that is valid for a day.
 const REFRESHES_IN_MEMORY: u64 = 10_000;
-/// Most concurrent requests to upstreams that no client waits for. Each is small, but thousands become due together
-/// when clients resume pulling in the morning.
+/// Maximum number of concurrent background requests to upstreams. Each is small, but thousands become due together when
+/// clients resume pulling in the morning.
 const BACKGROUND_REQUESTS_MAX: usize = 8;
 
 /// Resolves references to manifests.
@@ -128,9 +128,9 @@ impl Resolver {
         }
     }
 
-    /// Caches the manifest whose signatures a client asks for, if it exists. A Kubernetes admission controller asks for
-    /// signatures before the image is pulled, and the answer "there is no signature" is stored only if the manifest is
-    /// cached. A slow lookup continues in the background.
+    /// Called when a client asks for the signatures of a manifest. Caches that manifest, if it exists. A Kubernetes
+    /// admission controller asks for signatures before the image is pulled, and the answer "there is no signature" is
+    /// stored only if the manifest is cached. A slow lookup continues in the background.
     pub async fn cache_subject(&self, permit: &Permit, subject: &Digest) {
         drop(
             tokio::time::timeout(self.tags.stale_timeout, self.digests.resolve(permit, subject, Purpose::Probe)).await,

@@ -27,8 +27,8 @@ pub type CauseOf<E> = fn(&E) -> Option<FetchError>;
 /// `library/alpine`.
 pub struct OfficialImages {
     pub(super) copies: Arc<CachedCopies>,
-    /// How long a pull of `alpine`, which last resolved to `library/alpine`, waits while the upstreams are asked for
-    /// the short name again.
+    /// If a name such as `alpine` last resolved to `library/alpine`, the upstreams are asked for the short name again
+    /// from time to time. A pull waits at most this long for their answer.
     pub(super) stale_timeout: Duration,
     pub(super) tasks: TaskTracker,
 }
@@ -190,7 +190,7 @@ impl OfficialImages {
     }
 
     /// Notes that no upstream has the tag now. `count` updates the number of consecutive "not found" answers, which
-    /// determines how long an upstream is not asked again.
+    /// determines the pause before an upstream is asked again.
     fn note_absence(&self, permit: &Permit, tag: &Tag, count: fn(u32) -> u32) -> Vec<Absence> {
         let registry = &permit.registry().registry;
         let mut absences = Vec::new();

@@ -25,8 +25,8 @@ use super::freshness::{CachedCopies, absence};
 use super::tag_request::TagRequest;
 use crate::fetch::error::FetchError;
 
-/// Periodically asks a registry's higher-priority upstreams again for a tag that is currently served by a
-/// lower-priority one.
+/// A tag may be served by a low-priority upstream because the higher-priority ones did not have it. This periodically
+/// asks those upstreams for the tag again.
 pub(super) struct HigherUpstreams {
     pub(super) copies: Arc<CachedCopies>,
     /// How long an upstream may take to answer.
@@ -36,8 +36,8 @@ pub(super) struct HigherUpstreams {
 }
 
 impl HigherUpstreams {
-    /// Asks again, in the background, the upstreams that did not have the tag and that precede the upstream that serves
-    /// it. An upstream is skipped if it was asked too recently.
+    /// The upstreams before the serving one in the lookup order did not have the tag. This asks them again, in the
+    /// background. An upstream is skipped if it was asked too recently.
     pub(super) fn recheck(self: &Arc<Self>, permit: &Permit, tag: &Tag, now: Timestamp) {
         for (position, view) in permit.registry().upstreams.iter().enumerate() {
             let cached = self.copies.metadata.tag(view, permit.repository(), tag);

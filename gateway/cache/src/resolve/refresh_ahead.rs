@@ -1,4 +1,5 @@
-//! Refreshes tags in use before their validity ends, in the background of a pull. No client waits for the refresh.
+//! Refreshes a tag in the background if it is pulled shortly before its validity ends. No client waits for the refresh.
+//! In the diagram, time runs from left to right, and refreshes start in the shaded part:
 //!
 //! ```text
 //!   confirmed                                      9/10         validity

@@ -105,8 +105,8 @@ impl TagRequest<'_> {
             return Ok(UpstreamAnswer::Here(Resolved { status: CacheStatus::Collapsed, age: None, ..resolved }));
         }
         // Registries count GETs of manifests against their rate limits, so a HEAD is sent first if it may avoid the
-        // GET. That is the case if the tag has a cached copy, or if the repository has other cached manifests that the
-        // tag may point to.
+        // GET. It may do so if the tag has a cached copy, or if the tag could point to another cached manifest of the
+        // repository.
         let may_be_cached = metadata.has_manifests(view, permit.repository()) && state.tag.subject().is_none();
         let answer = if state.copy.is_some() || may_be_cached {
             self.head_or_get(&mut request).await

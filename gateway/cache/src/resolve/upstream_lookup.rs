@@ -98,8 +98,8 @@ fn look_up<'a>(first: TagRequest<'a>, deadline: &'a Deadline) -> BoxFuture<'a, R
             let has_next = may_be_skipped(view) && position + 1 < upstreams.len();
             let answer = request.ask(&if has_next { deadline.half() } else { deadline.clone() }).await;
             if let Ok(UpstreamAnswer::Here(_)) = answer {
-                // This upstream has the tag. Note that the upstreams before it did not serve it, including those that
-                // were skipped because they failed. Later pulls ask them again in the background.
+                // This upstream has the tag. Record that the earlier upstreams did not serve it, even if they were only
+                // skipped after a failure. Later pulls ask them again in the background.
                 for (view, cached) in &state.upstreams[..position] {
                     cached.set_absence(
                         permit.registry_id(),

@@ -29,21 +29,21 @@ mod when_store_is_full;
 
 pub use when_store_is_full::{StoreAs, StoreReservation};
 
-/// In each keep-alive message, the gateway lists the objects that await deletion but that it is still reading, so that
-/// they are not deleted yet. This is the maximum length of that list. If the list overflows, the deletion of the first
-/// object that does not fit is postponed too, and so is that of every object marked for deletion after it.
+/// Maximum number of objects in a keep-alive message. The message lists the objects that this gateway is still reading,
+/// to postpone their scheduled deletion. If an object does not fit, its deletion is postponed too, together with all
+/// deletions scheduled after it.
 const READ_OBJECTS_MAX: usize = 100;
 
-/// If a client reads nothing for this long, its response lets go of the stored object or download that it streams from.
+/// If a client reads nothing for this long, the gateway closes the stored object or download behind its response.
 /// Clients pause while they unpack a layer, and reopening the object costs little if it is still stored.
 const UNREAD_MAX: Duration = Duration::from_mins(1);
 /// If a client reads nothing for this long from an object that awaits deletion, its response lets go of the object, so
 /// that it can be deleted.
 const RETIRED_UNREAD_MAX: Duration = Duration::from_secs(10);
-/// Percentage of the store's size limit that may be taken by objects whose deletion is waiting for clients to finish
-/// reading.
+/// An object cannot be deleted while clients still read it. Objects with such a delayed deletion may take this
+/// percentage of the store's size limit.
 const RETIRED_READ_MAX: u64 = 1;
-/// Minimum speed, in bytes a second, for a client that reads an object that awaits deletion. It applies once such
+/// Minimum speed, in bytes a second, at which a client must read an object scheduled for deletion. It applies once such
 /// objects take too much space (`RETIRED_READ_MAX`). A slower client gets the rest of its blob from elsewhere, so that
 /// the object can be deleted. Faster clients finish soon anyway.
 const RETIRED_SPEED_MIN: u64 = 1024 * 1024;
@@ -97,7 +97,7 @@ impl Reads {
 /// A running blob response to a client. If the client stalls, the response can be made to let go of the stored object
 /// that it streams from.
 pub trait ClientRead: Send + Sync {
-    /// The stored object that this client's read keeps from being deleted.
+    /// The stored object that this response streams from. It cannot be deleted meanwhile.
     fn object(&self) -> Option<ObjectKey>;
 
     /// Lets go of the stored object or download that this response streams from, if the client is slower than
@@ -197,8 +197,8 @@ impl StoredObjects {
         Some(StoredRead { objects: Arc::clone(self), object })
     }
 
-    /// Keeps an object that this gateway is uploading from being deleted as unreferenced, until the returned guard is
-    /// dropped. The caller holds the guard until the metadata refers to the object.
+    /// Protects an object from deletion during its upload, when the metadata does not refer to it yet. The caller holds
+    /// the returned guard until the metadata does.
     pub fn hold(self: &Arc<Self>, object: ObjectKey) -> StoredRead {
         *self.lock().running.entry(object).or_default() += 1;
         StoredRead { objects: Arc::clone(self), object }
@@ -249,7 +249,7 @@ impl StoredObjects {
         };
         let mut room = if self.is_full() { 0 } else { self.limit.load(Ordering::Relaxed) / 100 * RETIRED_READ_MAX };
         let mut retired: Vec<_> = closing.iter().collect();
-        // The objects whose deletion was scheduled most recently get the available room first, because their readers
+        // Keep the objects that were scheduled for deletion most recently, as far as the space allows. Their readers
         // have had the least time to finish.
         retired.sort_unstable_by_key(|(_, (revision, _))| Reverse(*revision));
         let mut patience = HashMap::new();

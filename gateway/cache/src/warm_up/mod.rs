@@ -98,8 +98,7 @@ pub struct WarmUpRequest<'a> {
 #[derive(Debug)]
 pub struct WarmImage {
     pub progress: WarmUpProgress,
-    /// The authorisation to pull the repository that the image name resolved to, restricted to the upstream that has
-    /// the image.
+    /// The authorisation to pull the image's repository. It is valid only for the upstream that has the image.
     pub permit: Permit,
     /// The first blob of the image, usually its configuration. It is used to check whether the image is still stored.
     first_blob: Option<Digest>,
@@ -138,8 +137,7 @@ impl WarmUp {
                 Err(ServeError::Refused(denial)) => return Err(WarmUpError::Denied(denial)),
                 Err(ServeError::Fetch(error)) => return Err(error.into()),
             };
-        // A warm-up counts as a use of the image, so that the image is not evicted although no client may pull it for a
-        // long time.
+        // Record a use of the image. Otherwise it could be evicted as unused before the first client pulls it.
         self.record_use(&permit, upstream, reference);
         self.record_use(&permit, upstream, Reference::Digest(manifest.digest));
         // The rest of the image is fetched from the manifest's upstream only, so that it does not depend on the cache

@@ -1,4 +1,4 @@
-//! Which entries of an index a client of a platform pulls.
+//! Selects the entries of an image index that match a client's platform.
 
 use roadstead_api::Platform;
 use roadstead_base::oci::manifest::{EntryPlatform, IndexEntry};

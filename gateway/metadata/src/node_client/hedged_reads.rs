@@ -22,7 +22,7 @@ use super::when_to_try_another_node::CallFailure;
 #[derive(Debug)]
 pub(super) struct NoAnswer {
     error: MetaError,
-    /// Set if a member was reachable but had not yet reached the revision that this client has already seen.
+    /// Set if a raft member was reachable but lagged behind: this client has already seen a newer revision.
     pub(super) all_are_behind: bool,
 }
 

@@ -36,8 +36,8 @@ struct MemberState {
     /// The member that answered first when all were called, and when that was.
     nearest: Option<(String, Instant)>,
     leader: Option<String>,
-    /// Members that timed out on a call meant for the raft leader, and have not answered such a call since. A leader
-    /// that is cut off from the other nodes times out, because it still believes that it leads.
+    /// Members whose last call timed out. Only calls meant for the raft leader count. A leader causes such timeouts
+    /// when it is cut off from the other nodes, because it still believes that it leads.
     timed_out: HashSet<String>,
     /// No member answered the last call.
     are_unreachable: bool,

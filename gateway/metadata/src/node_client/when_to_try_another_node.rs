@@ -20,8 +20,7 @@ pub(super) enum SideEffects {
 pub(super) enum CallFailure {
     /// The raft member did not execute the call, so it is safe to try another member.
     NotExecuted(MetaError),
-    /// The raft member has not yet reached the revision that this client has already seen, so it did not execute the
-    /// call.
+    /// The raft member did not execute the call because it lags behind: this client has already seen a newer revision.
     Behind(MetaError),
     /// The call may have been executed.
     Unknown(MetaError),
@@ -56,7 +55,7 @@ impl CallFailure {
         }
     }
 
-    /// Unwraps the error, for the caller of a call that is not retried.
+    /// Returns the underlying error, to be reported when the call is not retried.
     pub(super) fn into_error(self) -> MetaError {
         match self {
             Self::NotExecuted(error) | Self::Behind(error) | Self::Unknown(error) | Self::Final(error) => error,

@@ -69,8 +69,8 @@ impl SegmentSource {
         self.first.after(limits::AUDIT_SEGMENT_AGE + Duration::from_millis(1))
     }
 
-    /// All records in this file are newer than the returned time. The margin covers records that sum up repeated
-    /// events, which are written up to a minute after the time that they carry.
+    /// All records in this file are newer than the returned time. The margin is for summary records of repeated events:
+    /// they are written up to a minute after their timestamp.
     fn start(&self) -> Timestamp {
         self.first.before(2 * MERGE_FOR)
     }

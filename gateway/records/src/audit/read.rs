@@ -28,7 +28,7 @@ use super::tail::{SegmentTail, is_pull, time_of};
 use crate::metrics::RecordMetrics;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
 
-/// Most files that one audit query reads: eight hours of a gateway that writes one a minute.
+/// Maximum number of files that one audit query reads. At one file a minute, this covers eight hours of one gateway.
 pub(super) const AUDIT_READ_FILES_MAX: usize = 500;
 /// Maximum number of concurrent audit queries of one group (tenant), so that its long queries do not block other
 /// groups.
@@ -93,8 +93,8 @@ pub struct AuditPage {
 }
 
 impl AuditSearch {
-    /// The time of the newest record in the uncached part of a log file, which precedes the cached last lines (`tail`).
-    /// `None` if no record in that part can match this search.
+    /// The time of the newest record before the cached last lines (`tail`) of a log file. `None` if no record before
+    /// those lines can match this search.
     fn newest_before(&self, tail: &SegmentTail) -> Option<Timestamp> {
         let newest =
             if self.filter.kind == Some(RecordKind::Change) { tail.earlier_change } else { tail.earlier_record };

@@ -34,8 +34,8 @@ pub struct AuditedPull {
 }
 
 impl AuditedPull {
-    /// Whether the group (tenant) that owns the registry may read this audit record. It may not if the request came
-    /// from another group's principal and was refused, because the record would reveal that principal's name.
+    /// Whether the registry's owner, a group (tenant), may read this audit record. A refused request from another
+    /// group's principal is hidden, because the record would reveal that principal's name.
     pub fn is_visible_to(&self, group: GroupId) -> bool {
         match &self.principal {
             Principal::Anonymous => true,

@@ -19,20 +19,21 @@ use super::queue::AuditEvent;
 use super::record::SEVERAL;
 use super::spool::SpoolLine;
 
-/// How many equal events get their own record before further ones are only counted. This keeps CI jobs that start
-/// together visible one by one.
+/// This many equal pulls or configuration changes get their own audit record; further ones are only counted. CI jobs
+/// that start together thus remain visible one by one.
 const EQUAL_RECORDS: u32 = 10;
 /// How long repeated events are counted before one merged audit record is written for them. If the process is killed,
 /// the counts of up to this period are lost.
 pub(super) const MERGE_FOR: Duration = Duration::from_mins(1);
-/// Most distinct events that are remembered for merging. If all of them are repeated, they take some 12 MiB.
+/// Maximum number of distinct pulls and changes that are remembered, so that repeats can share one audit record. If all
+/// of them are repeated, they take some 12 MiB.
 const MERGE_MAX: usize = 16_384;
 /// Maximum number of clients whose daily bytes of audit records are tracked. Further clients are limited only by what
 /// is left of the gateway's daily total.
 const CLIENTS_MAX: usize = 100_000;
 
-/// How much detail a record keeps. Clients that write many records get less detail, so that more of their events are
-/// merged.
+/// How much detail an audit record keeps. A client with many records gets less detail, so that more of its requests
+/// look equal and can share one record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Detail {
     Full,
@@ -53,8 +54,7 @@ struct MergedEvents {
     detail: Detail,
 }
 
-/// Tracks events that are equal for the purpose of merging: how many got their own audit record, and the count of the
-/// rest.
+/// Tracks the repeats of one pull or change: how many got their own audit record, and how many were only counted.
 #[derive(Debug, Default)]
 struct EqualEvents {
     /// How many of the events got a record of their own.
@@ -77,8 +77,8 @@ pub(super) struct EventMerger {
     /// When the first event in `events` was added.
     began: Timestamp,
     day: Day,
-    /// Today's bytes of records, indexed by whether the event is a change and by whether its client is signed in. So a
-    /// flood of one kind does not cause the events of another kind to be merged.
+    /// Today's bytes of audit records. The first index is pull or configuration change, and the second is anonymous or
+    /// signed-in client. Separate counts keep a flood of one kind from reducing the detail of the other kinds.
     bytes: [[DailyBytes; 2]; 2],
 }
 
@@ -182,8 +182,8 @@ impl MergedEvents {
         self.last = event;
     }
 
-    /// The merged record: that of the last event, with the number of events, and without the fields that may differ
-    /// between them.
+    /// Encodes one audit record for all the counted repeats. It is the record of the last repeat, plus their number.
+    /// Fields that may differ between the repeats are left out.
     fn line(&self, encode: impl Fn(&AuditEvent) -> Vec<u8>) -> Vec<u8> {
         let line = encode(&self.last);
         let Ok(mut record) = serde_json::from_slice::<Record>(&line) else { return line };
@@ -243,7 +243,8 @@ fn client_hash(event: &AuditEvent) -> u64 {
     }
 }
 
-/// Events with the same hash can be merged. The hash is seeded, so that no client can cause a collision.
+/// Pulls or changes with the same hash can share one audit record. The hash is seeded, so that no client can cause a
+/// collision.
 fn event_hash(event: &AuditEvent, client: u64, detail: Detail) -> u64 {
     let seeded = SeededHasher::default();
     let is_full = detail == Detail::Full;

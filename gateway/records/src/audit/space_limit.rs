@@ -13,9 +13,9 @@ pub const AUDIT_MAX_BYTES: u64 = 50_000_000_000;
 /// The uncompressed records of one day may take at most the audit log's size limit divided by this. Compression shrinks
 /// them to about a seventh, so the log reaches back for weeks, whatever clients do.
 const DAYS_MIN: u64 = 4;
-/// Daily limit in bytes for one group's (tenant's) audit records of changes that affect access: about 50,000 changes.
+/// Daily limit, in bytes per group (tenant), for the audit records of changes that affect access: about 50,000 changes.
 /// It applies however large the log may be. It also limits how many registries and upstreams a group can create and
-/// delete, which matters because their statistics are kept after deletion.
+/// delete. That matters because their statistics are kept after deletion.
 const ACCESS_CHANGES_MAX_BYTES: u64 = 32 * 1024 * 1024;
 
 /// The space that a file of this size takes on a disk, rounded up to whole blocks.
@@ -30,8 +30,8 @@ pub struct AuditSpace {
     limit: AtomicU64,
     gateways: AtomicU64,
     stored: AtomicU64,
-    /// The current day, and how many bytes of audit records each group (tenant) has caused on it through changes that
-    /// affect access.
+    /// The current day, and that day's bytes of audit records for each group (tenant). Only records of changes that
+    /// affect access are counted.
     access_changes: Mutex<(Day, HashMap<GroupId, u64>)>,
 }
 

@@ -52,8 +52,8 @@ pub struct AuditStorage {
     pub floor: FreeSpaceFloor,
 }
 
-/// Sees every recorded request for a manifest or blob, also those that the log merges into one record. It runs in the
-/// task of the writer, so a pull takes no lock for it.
+/// An observer of every audited request for a manifest or blob, even if several requests share one audit record. It
+/// runs in the task that writes the audit log, so a pull takes no lock for it.
 pub trait RequestObserver: Send + Sync {
     /// Called with each batch of requests. `records` are in the order in which the requests ended.
     fn observe(&mut self, records: &[&PullRecord], snapshot: &Snapshot);
@@ -179,7 +179,7 @@ impl AuditWriter {
         self.append(lines).await;
     }
 
-    /// Writes one merged record for each set of repeated events that has so far only been counted.
+    /// Repeats of a pull or change are at first only counted. This writes one audit record for each such count.
     async fn write_merged(&mut self) {
         let snapshot = self.snapshots.current();
         let lines = self.merger.take(|event| encode(event, &self.gateway, &snapshot));

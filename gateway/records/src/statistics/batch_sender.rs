@@ -1,4 +1,4 @@
-//! Sends what a gateway has gathered in memory to the metadata, in batches and with retries.
+//! Sends a gateway's buffered data, such as counters, to the metadata store, in batches and with retries.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -18,8 +18,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::batch_sender::{BatchSender, Buffer};
 
-/// When uses of this many distinct cache entries are buffered, they are sent to the metadata early. Beyond twice as
-/// many, uses of further entries are not counted.
+/// The buffer of usage counts is sent to the metadata early once it covers this many cache entries. At twice this size,
+/// uses of further entries are not counted.
 const TOUCH_BATCH_MAX: usize = 10_000;
 
 /// Buffers the uses of cache entries and tokens, and sends them to the metadata in batches.

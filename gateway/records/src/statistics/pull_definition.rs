@@ -17,8 +17,8 @@ use roadstead_proto::records::statistics::Counts;
 
 use crate::audit::record::PullRecord;
 
-/// Maximum number of remembered tag requests that wait to be matched with the same client's download of the manifest. A
-/// request is removed once it is matched, so few stay for long.
+/// Maximum number of remembered tag requests. Each is kept until the same client downloads the manifest, so few stay
+/// for long.
 const LOOKUPS_MAX: usize = 256;
 
 /// A request, with the amounts that it adds to the statistics (pulls, hits, failures, bytes).

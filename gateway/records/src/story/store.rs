@@ -25,10 +25,11 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use crate::metrics::RecordMetrics;
 use crate::statistics::{BatchSender, Buffer, FLUSH_TIMEOUT};
 
-/// Maximum number of records of failed or slow requests in one write to the metadata. A gateway writes at most four
-/// times a second, so it adds at most about 150 KiB a second to the raft log, however many pulls fail.
+/// Maximum number of diagnostic records in one write to the metadata. Each describes a failed or slow request. A
+/// gateway writes at most four times a second, so it adds at most about 150 KiB a second to the raft log, however many
+/// pulls fail.
 const BATCH_MAX: usize = 50;
-/// Maximum number of records of failed or slow requests that wait to be sent. Beyond that, the oldest are dropped,
+/// Maximum number of unsent diagnostic records, each of a failed or slow request. Beyond that, the oldest are dropped,
 /// beginning with those of clients without a token.
 const UNSENT_MAX: usize = 1000;
 /// At most this many failed or slow requests are recorded per minute for one combination of client, tenant and cause.

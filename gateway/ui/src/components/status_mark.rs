@@ -14,7 +14,7 @@ pub enum Sign {
     /// A warning: the operator should look into it today.
     Warn,
     Well,
-    /// Marks a step of a pull that found nothing, such as asking an upstream that lacks the image.
+    /// Marks a step of a pull where nothing was found, for example because an upstream lacks the image.
     No,
     /// Marks a step in a list that has not been carried out yet.
     Waiting,

@@ -193,7 +193,7 @@ fn image(row: &AuditRow) -> Option<ImageName> {
     Some(if name.contains('*') { ImageName::new(name) } else { ImageName::new(name).linked(Some(registry)) })
 }
 
-/// The URL of the page of the upstream or registry that an audit record changed. `None` for any other record.
+/// If an audit record describes a change to an upstream or registry, returns the URL of that object's page.
 fn object_page(row: &AuditRow) -> Option<String> {
     let RecordBody::Change(change) = &row.first().body else { return None };
     match (change.object.kind.as_str(), change.object.id?) {

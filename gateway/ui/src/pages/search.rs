@@ -20,7 +20,7 @@ use crate::visit::Visit;
 
 /// Maximum number of results of one kind.
 const HITS_MAX: usize = 6;
-/// The title and URL of each page that the search finds although it is not in the menu.
+/// The title and URL of pages that are not in the menu but can be found by the search.
 const OTHER_PAGES: [(&str, &str); 2] =
     [("Why did my pull fail?", "/ui/why"), ("Help, documentation and keyboard shortcuts", "/ui/help")];
 

@@ -42,7 +42,7 @@ struct WhyPage<'a> {
     alike: Option<&'a CauseCount>,
     chart: Option<Chart>,
     others: &'a [Story],
-    /// A warning that the pull which was found may not be the visitor's own.
+    /// A warning that the search may have found somebody else's pull instead of the visitor's.
     doubt: Option<&'static str>,
     form: Form,
 }
@@ -150,8 +150,9 @@ impl<'a> WhyPage<'a> {
     }
 }
 
-/// A chart of the recent failed requests to the registry that `story`, the record of a failed pull, names. It includes
-/// failures of all causes, because the statistics distinguish only refusals by rules from other failures.
+/// A chart of the recent failed requests to one registry. `story`, the record of a failed pull, names that registry.
+/// The chart includes failures of all causes, because the statistics only tell refusals by rules apart from other
+/// failures.
 async fn failures_over_time(visit: &Visit, story: &Story) -> Option<Chart> {
     // There is no chart for sign-in failures and invalid requests, because they are rejected before the statistics
     // count them.

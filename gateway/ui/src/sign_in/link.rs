@@ -1,6 +1,6 @@
 //! One-time sign-in links.
 //!
-//! There are two kinds. The link that the server prints at its first start has a random code, which exists only in the
+//! There are two kinds. The server prints one link at its first start. Its code is random, and exists only in the
 //! memory of that process. The link from `roadstead ui` has the encrypted token as its code, so it works at every
 //! gateway; the metadata records that it was used.
 
@@ -88,7 +88,7 @@ struct LinkPage<'a> {
     browser: &'a Browser,
     /// The name of the API token that the link signs in with.
     name: &'a str,
-    /// The name under which the browser is already signed in, if it is. Using the link would replace that session.
+    /// If the browser is already signed in, the name of that account. Using the link would replace that session.
     replaced: Option<&'a str>,
     is_refused: bool,
 }

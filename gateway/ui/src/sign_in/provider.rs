@@ -36,7 +36,7 @@ pub fn routes() -> Router {
 }
 
 enum Failure {
-    /// The callback's OAuth `state` matches no sign-in that this browser has begun, or that sign-in has expired.
+    /// The OAuth `state` in the callback does not belong to a sign-in from this browser, or the sign-in has expired.
     NoAttempt,
     /// The provider sent an error instead of a code.
     Denied(String),

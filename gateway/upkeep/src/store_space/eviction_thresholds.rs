@@ -6,8 +6,8 @@ use roadstead_storage::free_space::Volume;
 /// Eviction begins when the store reaches this percentage of its size limit. It begins before the store is full,
 /// because deletions take some seconds.
 const HIGH_MARK: u64 = 92;
-/// Eviction ends when the remaining objects take this percentage of the store's size limit. In a measurement, 80 % gave
-/// a hit ratio 8 % below that of an ideal cache of the same size, and this value gave one only 4 % below.
+/// Eviction ends when the remaining objects take this percentage of the store's size limit. In a measurement, the hit
+/// ratio with this value was 4 % below that of an ideal cache of the same size. With a value of 80, it was 8 % below.
 const LOW_MARK: u64 = 89;
 /// Share of a volume that may be in use if no storage budget is set, in percent. This is the kubelet's default
 /// threshold for deleting images.
@@ -41,8 +41,8 @@ impl Marks {
         Self::of_budget(percent(volume.total, VOLUME_IN_USE).saturating_sub(others).max(rest / 4))
     }
 
-    /// The number of bytes that an eviction has to reduce the stored objects to. `None` if the store is not too full,
-    /// or if the objects that already await deletion will free enough space.
+    /// The target of an eviction: the total size of the remaining objects, in bytes. `None` if the store is not too
+    /// full, or if the objects that already await deletion will free enough space.
     pub fn eviction_target(self, usage: StoreUsage) -> Option<u64> {
         (usage.bytes() >= self.high && usage.live_bytes > self.low).then_some(self.low)
     }

@@ -56,11 +56,11 @@ const VERIFIED_PER_SECOND: u64 = 2 * 1024 * 1024;
 /// Pause after an eviction that could not free enough space, because too many images are configured as exempt from
 /// eviction. Images that are pulled meanwhile can be evicted by the next attempt.
 const EVICTION_PAUSE: Duration = Duration::from_secs(30);
-/// How often eviction looks again at the content that it has skipped as protected. A protected tag may have moved to a
-/// new digest, so that its former content can be evicted.
+/// Eviction skips protected images, and checks them again at this interval. A protected tag may have moved to a new
+/// digest, so that its former content can be evicted.
 const PROTECTED_CHECK_EVERY: Duration = Duration::from_hours(24);
-/// Pause for each damaged object that the background verification finds. It keeps a store that has lost its content
-/// from being refilled at once, which would overload the upstreams.
+/// Pause for each damaged object that the background verification finds. Damaged objects are fetched again, so without
+/// the pause a store with many of them would overload the upstreams.
 const REPAIR_PAUSE: Duration = Duration::from_secs(1);
 /// Most objects that are deleted from the store in one batch. The deletions are recorded in the metadata after each
 /// batch.
@@ -109,9 +109,8 @@ struct KeeperProgress {
     /// The revision of the configuration at the last check for invalidated cache entries.
     configuration: Option<Revision>,
     next_eviction: Option<Instant>,
-    /// When eviction was last told to look again at the images that it has skipped as protected. It is `None` at
-    /// startup, so that this happens at once: the list of protected images may have changed while this process was not
-    /// running.
+    /// Eviction skips protected images. This is when it was last told to check them again. It is `None` at startup, so
+    /// that this happens at once: the list of protected images may have changed while this process was not running.
     protected_forgotten_at: Option<Instant>,
     next_owner_check: Option<Instant>,
     is_full: bool,
@@ -134,8 +133,8 @@ impl KeeperProgress {
         self.sessions = sessions;
     }
 
-    /// Whether a client may still have a presigned URL from a gateway that has stopped, for an object that was
-    /// scheduled for deletion `retired_for` ago. Running gateways report their URLs, but stopped ones cannot.
+    /// Whether a client may still have a presigned URL for an object from a stopped gateway. The object was scheduled
+    /// for deletion `retired_for` ago. Running gateways report their URLs, but stopped ones cannot.
     fn may_have_url(&self, retired_for: Duration, url_expiry: Duration) -> bool {
         retired_for < url_expiry && self.gateway_ended_at.is_some_and(|at| at.elapsed() < url_expiry)
     }
@@ -353,7 +352,7 @@ impl SpaceManager {
         Ok(bytes)
     }
 
-    /// Deletes the objects that are due for deletion and that no gateway of the region reads.
+    /// Deletes the objects that are due for deletion, unless a gateway of the region still reads them.
     ///
     /// `members` holds each gateway's report of the objects that it reads, and must be fetched before this call. If a
     /// gateway has stored an object again since its report, the metadata that is read here then shows it as in use, and

@@ -42,7 +42,7 @@ pub struct Scrubber {
     pub owner: BucketOwner,
     pub clock: Arc<ReferenceClock>,
     pub region: RegionId,
-    /// Objects and uploads that are younger than this are left alone, because they may belong to a download that is not
+    /// Objects and uploads are left alone until they have this age. A younger one may belong to a download that is not
     /// recorded yet.
     pub unknown_after: Duration,
     /// Fetches damaged objects again.
@@ -68,16 +68,16 @@ pub struct VerifiedObjects {
     pub bytes: u64,
     /// Missing and damaged objects, and whether they were fetched again.
     pub damaged: Vec<(ReferencedObject, bool)>,
-    /// The last error with which the object store failed to read an object, so that the object could not be verified.
+    /// The object store's last read error, if any. The affected object could not be verified.
     pub unread: Option<StorageError>,
     /// The digest after which the next call continues the verification. `None` if all objects are verified.
     pub next: Option<Digest>,
 }
 
 impl Scrubber {
-    /// Finds the objects that the metadata does not refer to, which crashed gateways or lost metadata leave behind.
-    /// With `delete`, those that are at least `age` old are deleted, and old unfinished uploads are aborted. `report`
-    /// gets the running totals after each page.
+    /// Finds the objects that the metadata does not refer to. They are left behind when a gateway crashes or metadata
+    /// is lost. With `delete`, those that are at least `age` old are deleted, and old unfinished uploads are aborted.
+    /// `report` gets the running totals after each page.
     ///
     /// # Errors
     /// If the metadata or the store is unavailable, or if the store belongs to another cluster.

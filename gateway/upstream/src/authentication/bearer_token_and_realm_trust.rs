@@ -289,9 +289,9 @@ impl TokenFetch {
                 if signed_in && response.may_refuse_password() {
                     match guard.check_password(&self.account, async { self.without_repository().await.map(drop) }).await
                     {
-                        // The password check got 400, because the token endpoint requires a scope. Such an endpoint
-                        // answers a wrong password with 401. So the 403 for the repository's token means that the
-                        // account has no access to it.
+                        // The extra request that checks the password got 400, because the token endpoint requires a
+                        // scope. Such an endpoint answers a wrong password with 401. The first token request got 403
+                        // instead, so the account just has no access to the repository.
                         Err(UpstreamFault::Status { status: StatusCode::BAD_REQUEST, .. })
                             if response.status == StatusCode::FORBIDDEN => {}
                         // The extra request that checks the password got an error status, which proves nothing. The

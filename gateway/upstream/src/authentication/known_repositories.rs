@@ -1,4 +1,4 @@
-//! At startup, finds for each upstream with a password one repository that it has served before.
+//! At startup, finds one working repository for each upstream that has a password.
 //!
 //! Some registries check passwords only in requests for a repository. Without a repository that is known to work, the
 //! refusal of a nonexistent name would look like a wrong password, and would suspend the sign-ins with that account for

@@ -1,5 +1,5 @@
 //! Delays further sign-ins after an upstream refused its stored credentials, because registries lock accounts after
-//! failed ones.
+//! failed ones. The diagram shows the states of the credentials. After each pause, one request tries them again.
 //!
 //! ```text
 //!   untried ──► accepted ──► refused for 1 min, 2, 4, 8, then 15 each time
@@ -50,8 +50,8 @@ const CONCURRENT_MAX: usize = 32;
 /// If the upstream has not accepted the password for this long, the gateway assumes that it may have been changed
 /// there.
 const QUIET: Duration = Duration::from_secs(10);
-/// How long a refused sign-in is reported if no other sign-in follows. It must expire, because credentials that were
-/// replaced are never used again, so no success ever clears their refusal.
+/// How long a refused sign-in is reported if no other sign-in follows. The report must expire: once credentials are
+/// replaced, no successful sign-in with them can clear it.
 const REFUSAL_SHOWN_FOR: Duration = Duration::from_hours(7 * 24);
 
 /// The upstream id in a connection test with settings that are not saved. No stored upstream has this id.
@@ -228,9 +228,9 @@ impl CredentialGuard {
         }
     }
 
-    /// The repositories that have recently delivered content with these credentials. They are used to test the password
-    /// at registries that check it only for a repository. Without that test, the refusal of a nonexistent name would
-    /// look like a wrong password. Two are kept, because the latest may be the one that was just refused.
+    /// The repositories that have recently delivered content with these credentials. Some registries check a password
+    /// only in requests for a repository, so these are used to test it. Without that test, the refusal of a nonexistent
+    /// name would look like a wrong password. Two are kept, because the latest may be the one that was just refused.
     pub(super) fn known_repositories(&self, account: &UpstreamAccount) -> impl Iterator<Item = RepositoryName> + use<> {
         let repositories =
             self.attempts.get(&account.source).map(|attempts| attempts.state.lock().repositories.clone());

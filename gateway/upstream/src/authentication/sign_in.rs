@@ -49,9 +49,9 @@ impl SignIn<'_> {
         format!("repository:{}:pull", self.repository)
     }
 
-    /// Answers the last challenge of the repository in advance, which saves the round trip for a 401. An anonymous
-    /// upstream may reuse the challenge of another repository. An upstream with an account may not, because a password
-    /// is sent only where it was asked for.
+    /// Answers the repository's last `WWW-Authenticate` challenge in advance, which saves the round trip for a 401. If
+    /// the upstream has no credentials, the challenge of another repository may be used. Otherwise it may not, because
+    /// a password is sent only where it was asked for.
     pub(crate) async fn by_last_challenge(&self) -> Result<Option<Authorization>, UpstreamFault> {
         let of_another = || {
             let last = self.client.anonymous_challenges.get(&self.source_key())?;

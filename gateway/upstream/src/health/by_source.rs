@@ -65,7 +65,8 @@ struct SourceHealth {
     /// Whether the rate limit in `budget` was read from a response to this gateway, and not reported by another
     /// gateway.
     is_local: bool,
-    /// The account or address that the upstream counts this gateway's requests under, from its last response.
+    /// The account or IP address to which the upstream attributes this gateway's requests, according to its last
+    /// response.
     identity: Option<String>,
     /// The configured upstreams that share this state, so that their gauges can be updated. They are few, because they
     /// all have the same URL and account.
@@ -259,7 +260,7 @@ impl CircuitBreakers {
         })
     }
 
-    /// The rate limits and `Retry-After` waits that upstreams have sent to this gateway and that still apply. They are
+    /// The current rate limits and `Retry-After` waits that this gateway has received directly from upstreams. They are
     /// passed on to the other gateways.
     pub(crate) fn report(&self, now: Monotonic) -> Vec<SourceStatus> {
         let statuses = self.sources.iter().map(|entry| {

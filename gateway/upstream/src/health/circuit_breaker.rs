@@ -1,5 +1,5 @@
 //! Circuit breaker of an upstream. It opens after a 429 and after consecutive faults. It does no I/O, and takes the
-//! current time as an argument.
+//! current time as an argument. The diagram shows its three states, and the arrows say what changes the state.
 //!
 //! ```text
 //!            faults in a row, or 429                 pause over: one request probes
@@ -11,15 +11,15 @@
 //!
 //! Only faults of the upstream itself count ([`counts_as_failure`]). A miss, a refusal or an invalid body shows that
 //! the upstream is reachable. The subject of a request is the content that it asks for. If a probe fails for the same
-//! subject as an earlier probe, the next pause applies only to the subjects of failed probes. Otherwise a broken image
-//! that is requested often would be every probe, and the breaker would never close.
+//! subject as an earlier probe, the next pause applies only to the subjects of failed probes. Otherwise every probe
+//! could be for the same popular but broken image, and the breaker would never close.
 //!
 //! Gateways share only the waits that an upstream requested, by a 429 or by a `Retry-After` that opened the breaker of
 //! one gateway. Such a wait opens the breakers of all gateways ([`CircuitBreaker::apply_report`]). Fault counts stay
 //! local, because the fault may lie in the gateway's own network. A gateway reports only the waits that an upstream
 //! requested from itself ([`CircuitBreaker::requested_wait`]), so that old waits do not circulate for ever. A gateway
 //! that learns of a wait from another one waits longer, by an offset of its own. One gateway then probes, and the
-//! others learn the result before their own wait ends:
+//! others learn the result before their own wait ends. In this diagram, time runs from left to right:
 //!
 //! ```text
 //!   wait requested by the upstream   ├── Retry-After ──┤ probe ─► 429: reported to all gateways, no other one probes
@@ -110,8 +110,8 @@ pub struct CircuitBreaker {
     openings: u32,
     /// Hashes of the content for which a trial request (probe) has failed since the breaker was last closed.
     failed_probes: Vec<u64>,
-    /// When the wait ends that the upstream demanded of this gateway (429 or `Retry-After`), and the status of that
-    /// response.
+    /// Set if the upstream has told this gateway to wait (429 or `Retry-After`). Holds the end of the wait, and the
+    /// status of that response.
     requested_wait: Option<(Monotonic, StatusCode)>,
     /// The end of the latest `Retry-After` wait that this breaker has applied, whether it came from the upstream or
     /// from another gateway. It is kept so that a repeated report of the same wait is ignored.
@@ -216,8 +216,8 @@ impl CircuitBreaker {
                 let scope = if is_of_subject && has_failed_before { PauseScope::FailedProbes } else { PauseScope::All };
                 self.open(fault, scope, now);
             }
-            // Only the resumption of a download is sent while the breaker is open. Its failure is expected, and changes
-            // nothing.
+            // While the breaker is open, a request is sent only to resume a download. The failure of such a request is
+            // expected, and does not change the breaker's state.
             (RequestResult::Fault(_), BreakerState::Open { .. }) => {}
             (RequestResult::Fault(fault), BreakerState::Closed { faults, first_subject, subjects_differ }) => {
                 if *faults == 0 {
@@ -235,7 +235,7 @@ impl CircuitBreaker {
         }
     }
 
-    /// How much is left of the wait that the upstream demanded of this gateway (429 or `Retry-After`), and the status
+    /// If the upstream has told this gateway to wait (429 or `Retry-After`), returns the remaining time and the status
     /// of that response.
     pub fn requested_wait(&self, now: Monotonic) -> Option<(Duration, StatusCode)> {
         let (until, status) = self.requested_wait.filter(|(until, _)| now < *until)?;
@@ -301,13 +301,13 @@ impl CircuitBreaker {
             until = until.max(pause.until());
         }
         let pause = Timed { answer: fault, at: now, validity: until.since(now) };
-        // While a wait that the upstream demanded (429 or `Retry-After`) lasts, the breaker refuses requests for all
-        // content.
+        // If the upstream has demanded a wait (429 or `Retry-After`), the breaker refuses requests for all content
+        // until that wait ends.
         let scope = if self.applied_until <= now { scope } else { PauseScope::All };
         self.state = BreakerState::Open { pause, probing: false, scope };
         self.generation += 1;
-        // Only an opening that blocks all requests lengthens the next pause. One that blocks only certain content does
-        // not.
+        // The breaker's next pause gets longer only if this pause blocks all requests, and not just those for certain
+        // content.
         self.openings += u32::from(scope == PauseScope::All);
     }
 }

@@ -15,7 +15,7 @@ use roadstead_proto::time::Monotonic;
 
 use crate::UpstreamClient;
 
-/// Combines the upstream failures that this gateway has seen with those that the other gateways report.
+/// Combines the upstream failures seen by this gateway with those reported by the other gateways.
 pub struct ClusterFailures {
     gateway: String,
     client: Arc<UpstreamClient>,
@@ -49,7 +49,7 @@ impl ClusterFailures {
         Self { gateway, client, clock, sources: ArcSwap::default() }
     }
 
-    /// Adds the upstream failures that this gateway has seen to the report that it sends with its heartbeat.
+    /// Adds the upstream failures that this gateway has seen to its heartbeat report.
     pub fn add_to(&self, report: &mut Report) {
         report.circuits.extend(self.client.failing_sources(&self.gateway));
     }
@@ -67,7 +67,7 @@ impl ClusterFailures {
         let reported = self.sources.load_full();
         let (of_others, reported_at) = &*reported;
         let ago = self.clock.monotonic().since(*reported_at);
-        // A failure that another gateway reports is left out if this gateway has used the upstream successfully since.
+        // Another gateway's report of a failure is left out if this gateway has since used the upstream successfully.
         // The other gateway keeps reporting the failure until it learns of that success.
         let successes = self.client.source_statuses();
         let current = of_others.iter().filter_map(|status| {

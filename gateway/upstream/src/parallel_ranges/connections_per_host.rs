@@ -15,8 +15,9 @@ use roadstead_storage::read_ahead::{ByteStream, speed};
 
 /// No further range request starts while a host has this many connections.
 const CONNECTIONS_MAX: usize = 16;
-/// If the host's best total speed was N times that of one connection, N times this many connections are used. The extra
-/// ones cover the time that connections spend waiting for a response, and show whether the host can deliver more.
+/// A multiplier for the number of parallel connections. If the host's best total speed was three times that of one
+/// connection, a multiplier of 2 gives six connections. The extra ones cover the time that connections spend waiting
+/// for a response, and show whether the host can deliver more.
 const CONNECTIONS_PER_FILLED: f64 = 2.0;
 /// After a measurement has shown that parallel connections speed up downloads from a host, the result is trusted for
 /// this long.

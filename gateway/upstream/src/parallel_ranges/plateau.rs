@@ -15,8 +15,9 @@ const SHORTEST_ROUND: Duration = Duration::from_millis(50);
 const LONGEST_ROUND: Duration = Duration::from_secs(1);
 const GROWTH: f64 = 1.25;
 const ROUNDS_WITHOUT_GROWTH: u32 = 2;
-/// A connection whose speed grows by more than this factor in one measurement interval is still speeding up. After
-/// competing connections have ended, TCP gains a percent or two in each interval until it fills the link.
+/// A connection counts as still speeding up if its speed grows by more than this factor in one measurement interval.
+/// The factor is small, because TCP gains only a percent or two in each interval after competing connections have
+/// ended.
 const SLOW_GROWTH: f64 = 1.005;
 
 /// The measurements of a connection that has reached its top speed, and delivers bytes more slowly than they could be
@@ -26,8 +27,8 @@ pub(super) struct Plateau {
     pub(super) speeds: Speeds,
     /// How long the connection took to reach its speed. A further connection is expected to take as long.
     pub(super) ramp: Duration,
-    /// The total speed that the host had earlier in this download, if that was clearly higher than now. That means that
-    /// packets were lost since, or other downloads have ended.
+    /// The host's total speed earlier in this download, if it was clearly higher than now. Such a drop means that
+    /// packets were lost, or that other downloads have ended.
     pub(super) host_before: Option<f64>,
 }
 

@@ -15,14 +15,14 @@ use super::connections_per_host::{Host, REMEMBERED_FOR, Speeds};
 use super::plateau::Plateau;
 use roadstead_storage::read_ahead::{RangeSource, speed};
 
-/// The extra range requests that test whether more connections are faster (probes) may together read at most the
-/// download's size divided by this number.
+/// A download may send extra range requests to test whether more connections are faster. Together they may read at most
+/// the download's size divided by this number.
 const PART_OF_A_DOWNLOAD: u64 = 60;
-/// If parallel ranges would save this much time, they are tried even if the switch wastes more bytes than a download
-/// may normally spend on speed tests.
+/// Switching a download to parallel ranges wastes some bytes. If the switch would save this much time, it is tried even
+/// if the waste exceeds the download's byte budget for speed tests.
 const LARGE_SAVING: Duration = Duration::from_secs(3);
-/// Extra test connections count as a gain if each raises the host's total speed by at least this fraction of the speed
-/// of the download's own connection.
+/// The threshold for a successful speed test. Each extra connection must add at least this fraction of the original
+/// connection's speed to the host's total speed.
 const GAIN: f64 = 0.5;
 
 /// The probes of one download: extra range requests that test whether more connections are faster.

@@ -1,4 +1,5 @@
-//! Continues a slow download by parallel range requests.
+//! Continues a slow download by parallel range requests. In the diagram, time runs from left to right, and `■` marks a
+//! request that delivers bytes. A probe is a short test of whether more connections are faster.
 //!
 //! ```text
 //!   first response  ■■■■■■■■■■┄┄┄┄┄┄┄┄┄┄┄┄┄┄  closed once the next range delivers
@@ -209,9 +210,9 @@ impl<E: Send + 'static> SplitBody<E> {
         }
         let (_, free) = self.host.useful_and_free();
         if self.host.gains(plateau.speeds) == Some(true) && free > 1 {
-            // The original connection keeps delivering while the first range request speeds up, so that range starts
-            // correspondingly far ahead. Its offset is a multiple of `unit`, because objects in a bucket are read in
-            // whole blocks.
+            // The first range starts some way ahead, because the original connection keeps delivering while the new one
+            // speeds up. The range's offset is a multiple of `unit`, because objects in a bucket are read in whole
+            // blocks.
             let lead = bytes_in(plateau.ramp).clamp(self.unit, LARGEST_RANGE * self.unit / 2);
             let at = (self.rest.start + lead).next_multiple_of(self.unit);
             let largest = bytes_in(2 * plateau.ramp);

@@ -33,8 +33,8 @@ use self::cloud_api::{CloudApi, Login, Renewed};
 use crate::error::UpstreamFault;
 use crate::metrics::UpstreamMetrics;
 
-/// Most password renewals that one pass of the background task starts for a group. A group may have thousands of
-/// upstream accounts. A pull that needs a password renews it at once, regardless of this limit.
+/// In each pass, the background task starts at most this many password renewals for a group. A group may have thousands
+/// of upstream accounts. A pull that needs a password renews it at once, regardless of this limit.
 const RENEWALS_OF_A_GROUP_MAX: usize = 4;
 /// A password is renewed after half of its lifetime, and at the latest after this time. A revoked cloud key is then
 /// noticed hours before the last password expires and pulls fail.

@@ -1,8 +1,9 @@
 //! Requests for blobs of an upstream.
 //!
-//! A probe asks whether a repository has a blob that is already stored. A redirect proves nothing, because registries redirect for
-//! any digest. The proof is a 200 response from the registry itself, or one byte from the target of its redirect, with the right size
-//! if that is known yet. A probe only saves work: without the proof, the blob is downloaded again.
+//! If a blob is already in the cache, a probe asks whether a given repository of the upstream has it too. A redirect
+//! proves nothing, because registries redirect for any digest. The proof is a 200 response from the registry itself, or
+//! one byte from the target of its redirect, with the right size if that is known yet. A probe only saves work: without
+//! the proof, the blob is downloaded again.
 
 use std::time::Duration;
 
@@ -26,8 +27,8 @@ use crate::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use crate::request_kind::RequestKind;
 use crate::requests::deadline::Deadline;
 
-/// A blob up to this size is checked for being a manifest, because most registries also serve manifests under
-/// `/blobs/`.
+/// A blob up to this size is inspected to rule out that it is a manifest, because most registries also serve manifests
+/// under `/blobs/`.
 pub const POSSIBLE_MANIFEST_MAX_BYTES: u64 = 64 * 1024;
 /// How long to wait for the body of a small blob in order to check whether it is a manifest.
 const MANIFEST_CHECK_TIMEOUT: Duration = Duration::from_secs(1);

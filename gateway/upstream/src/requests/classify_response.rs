@@ -30,7 +30,7 @@ use crate::requests::response_body::read_body;
 const UPSTREAM_ERROR_BODY_MAX_BYTES: u64 = 64 * 1024;
 /// The error codes with which a registry says that it does not have something.
 const UNKNOWN: [&str; 4] = ["NAME_UNKNOWN", "MANIFEST_UNKNOWN", "BLOB_UNKNOWN", "NOT_FOUND"];
-/// The error codes with which a registry answers 400 for a name that cannot exist there.
+/// If a name is invalid at a registry, the registry answers 400 with one of these error codes.
 const IMPOSSIBLE: [&str; 3] = ["NAME_INVALID", "TAG_INVALID", "DIGEST_INVALID"];
 /// The error codes with which a registry denies access to a repository.
 const NO_ACCESS: [&str; 4] = ["DENIED", "UNAUTHORIZED", "FORBIDDEN", "NAME_INVALID"];

@@ -48,8 +48,8 @@ fn target_of_next(text: &str) -> Option<&str> {
     }
 }
 
-/// The target of a malformed header whose only link lacks its angle brackets or its relation. It is accepted because
-/// container clients follow such links.
+/// Reads the target from a malformed header with a single link. The link may lack its angle brackets or its relation.
+/// It is accepted because container clients follow such links.
 fn only_target(text: &str) -> Option<&str> {
     let (target, parameters) = text.split_once(';').unwrap_or((text, ""));
     let target = target.trim().trim_matches(['<', '>']);

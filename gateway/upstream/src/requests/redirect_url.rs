@@ -45,8 +45,8 @@ impl RedirectChain {
         Ok(())
     }
 
-    /// Continues at the target of an upstream's redirect. Behind a proxy the upstream's IP address is unknown, so the
-    /// stricter network policy for redirects is not applied to a redirect to the upstream's own origin.
+    /// Continues at the target of an upstream's redirect. Behind a proxy the upstream's IP address is unknown, so a
+    /// redirect within the upstream's own origin is exempt from the stricter network policy for redirects.
     pub(crate) fn advance_at(&mut self, view: &UpstreamView, redirect: &HttpResponse) -> Result<(), UpstreamFault> {
         self.advance(redirect)?;
         if redirect.remote.is_none() && view.upstream.settings.url.is_origin_of(&self.url) {
@@ -61,7 +61,7 @@ pub(crate) fn is_redirect(status: StatusCode) -> bool {
     status.is_redirection() && status != StatusCode::NOT_MODIFIED
 }
 
-/// Resolves the `Location` of a redirect against `from`. Fails unless the target is an HTTP or HTTPS URL, and if it
+/// Resolves the `Location` of a redirect against `from`. Fails if the target is not an HTTP or HTTPS URL, or if it
 /// would downgrade HTTPS to HTTP.
 pub(crate) fn redirect_target(from: &Url, headers: &HeaderMap) -> Result<Url, UpstreamFault> {
     let location = headers.get(LOCATION).map(|value| ascii(value.as_bytes()));

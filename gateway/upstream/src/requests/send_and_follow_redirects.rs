@@ -173,7 +173,7 @@ impl<'a> UpstreamRequest<'a> {
             }
             match &answer {
                 Ok(UpstreamAnswer::Here(response)) => trace::step(|| steps::answered(name, response.status)),
-                // A "not found" is added to the trace by the caller (`ask_in_order`), which also does so for cached
+                // The caller (`ask_in_order`) adds a "not found" to the pull's trace, because it also handles cached
                 // "not found" results.
                 Ok(UpstreamAnswer::NotHere(_)) => {}
                 Err(_) if self.purpose == Purpose::Probe => {}
@@ -227,7 +227,7 @@ impl<'a> UpstreamRequest<'a> {
                     return Ok(UpstreamAnswer::Here(response));
                 }
                 next.redirected(&response)?;
-                // GHCR has no referrers API, and sends the paths that it does not know to a web site.
+                // GHCR has no referrers API, and redirects requests for unknown paths to a web site.
                 if self.kind == RequestKind::Referrers && !next.chain.url.path().contains("/referrers/") {
                     return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound));
                 }
@@ -268,7 +268,7 @@ impl NextRequest<'_> {
         self.is_own() && client.blob_origins.get(&view.source).is_some_and(is_elsewhere)
     }
 
-    /// Sends the request. If it contains the password, it takes a slot in the limit on concurrent sign-ins, which is
+    /// Sends the request. If it contains the password, it takes a slot in the limit on concurrent sign-ins. The slot is
     /// returned with the response. The caller holds the slot until it has recorded whether the password was accepted.
     async fn send(&self) -> Result<(HttpResponse, Option<Slot>), UpstreamFault> {
         let SignIn { client, view, deadline, .. } = self.sign_in;

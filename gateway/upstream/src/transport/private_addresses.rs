@@ -1,15 +1,15 @@
 //! Which addresses may be connected to as upstreams. A user who may configure upstreams must not reach the gateway's
-//! own network.
+//! own network. The arrows show how the target of a request is checked against the network policy.
 //!
 //! ```text
 //!   a request, a redirect, a token realm ──► its host is an address ──► the policy
 //!                                        └─► its host is a name ──► resolved for this connection ──► the policy ──► connect
 //! ```
 //!
-//! The policy applies to the address of each connection, so that a name that resolves to another address later (DNS
-//! rebinding) gains nothing. A private network that the operator has allowed ("opened") is open to the upstreams in it,
-//! and to their redirects and token realms within it. It stays closed to the redirects and token realms of all other
-//! upstreams. An HTTP proxy resolves names itself and applies its own policy; addresses in URLs are still checked here.
+//! The policy applies to the address of each connection, so that changing a name's address later (DNS rebinding) gains
+//! nothing. A private network that the operator has allowed ("opened") is open to the upstreams in it, and to their
+//! redirects and token realms within it. It stays closed to the redirects and token realms of all other upstreams. An
+//! HTTP proxy resolves names itself and applies its own policy; addresses in URLs are still checked here.
 //!
 //! A connection test does not reveal what a name resolves to: a reader could map the internal DNS by the difference between "closed"
 //! and "not found". In an opened network, neither its message nor its duration distinguishes a closed port from an open one.
@@ -269,9 +269,9 @@ impl GuardedResolver {
         }
     }
 
-    /// The networks that a request may reach if a redirect or token realm of another server led to it: public networks,
-    /// and the allowed private networks that contain that server. `target` is the URL, and whether a proxy resolves its
-    /// name.
+    /// The networks that a request may reach when it follows a server's redirect or token realm. Public networks are
+    /// always included. An allowed private network is included only if it contains that server. `target` is the URL,
+    /// and whether a proxy resolves its name.
     ///
     /// # Errors
     /// If the target is in none of these networks, or its name does not resolve. This is checked before the request,

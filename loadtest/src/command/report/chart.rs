@@ -18,8 +18,8 @@ pub(super) struct Chart {
     pub(super) paths: Vec<(&'static str, String)>,
     /// The horizontal grid lines: the distance from the top in pixels, and the label.
     pub(super) grid: Vec<(String, String)>,
-    /// The markers for the scenario's events, such as an outage. Each has its distance from the left in per cent, and
-    /// its name.
+    /// The markers for timed actions in the test scenario, such as an outage. Each has its distance from the left in
+    /// per cent, and its name.
     pub(super) events: Vec<(f64, String)>,
     pub(super) end: String,
 }

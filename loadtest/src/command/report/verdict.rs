@@ -101,8 +101,8 @@ pub(super) fn without_a_cache(loads: &[LoadResult], link: Bandwidth) -> Vec<Stri
         failed => format!(" Another {} failed.", number(failed as f64)),
     };
     let costs = |server: usize| loads.iter().flat_map(move |load| &load.servers[server].cost);
-    // The number of pulls is stated beside the bytes, because a load of fixed duration completes a different number of
-    // pulls with the cache than without.
+    // The number of pulls is stated beside the bytes, because it differs between the runs with and without the cache if
+    // the test has a fixed duration.
     let [with, without] = [0, 1].map(|server| {
         let sent = bytes(costs(server).filter_map(|cost| cost.upstream_bytes).sum::<u64>() as f64);
         let completed = loads.iter().map(|load| load.servers[server].completed).sum::<u64>();

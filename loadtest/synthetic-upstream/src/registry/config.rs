@@ -106,7 +106,7 @@ pub struct TokenAuth {
     /// The host of the token endpoint in the challenge, without a port. Default: the host by which the client addresses
     /// the registry.
     pub realm_host: Option<String>,
-    /// The service that the challenge names and that the token endpoint requires.
+    /// The `service` value in the 401 challenge. The token endpoint requires the same value in token requests.
     pub service: String,
     /// A scope that the challenge states instead of the real one; some registries send a placeholder.
     pub challenge_scope: Option<String>,
@@ -114,7 +114,7 @@ pub struct TokenAuth {
     pub field: TokenField,
     /// How the server refuses a scope that the user may not access.
     pub refusal: TokenRefusal,
-    /// Whether a repository that does not exist is refused like one that the user may not access.
+    /// Whether a request for a missing repository is refused as if the repository were private.
     pub missing_is_private: bool,
     /// The status for a token that this server never issued, such as a password sent as a token. `None` is 401, as for
     /// an expired token.

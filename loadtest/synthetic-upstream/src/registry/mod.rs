@@ -1,8 +1,9 @@
 //! The synthetic upstream registry.
 //!
-//! Path of a request: `listener` (a connection) → `serve` → `route` (the requested resource) → `counters` (counted) →
-//! `fault` (injected faults) → `auth`, `token` (authentication) → `manifest`, `blob`, `tags` (the answer) → `body`
-//! (bytes, at the speed of `pace`, until `connection` cuts them off).
+//! A request passes through these modules from left to right, each with its task in parentheses: `listener` (a
+//! connection) → `serve` → `route` (the requested resource) → `counters` (counted) → `fault` (injected faults) →
+//! `auth`, `token` (authentication) → `manifest`, `blob`, `tags` (the answer) → `body` (bytes, at the speed of `pace`,
+//! until `connection` cuts them off).
 
 mod answer;
 mod authority;

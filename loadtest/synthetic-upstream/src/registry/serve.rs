@@ -126,7 +126,8 @@ impl Server {
         connection.is_open().then(|| response.map(|sent| body::as_received(sent, length, connection)))
     }
 
-    /// Lets the requests continue that a `Hold` or `Hang` fault has suspended. The fault still suspends later requests.
+    /// Resumes the requests that a `Hold` or `Hang` fault has suspended. The fault stays active, so it suspends later
+    /// requests too.
     pub fn release(&self) {
         self.releases.send_modify(|releases| *releases += 1);
     }

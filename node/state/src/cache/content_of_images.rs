@@ -18,17 +18,17 @@ use crate::{ApplyError, Context, read};
 
 /// The most tags that are read from one repository to find out which content belongs to which image.
 const TAGS_MAX: usize = 10_000;
-/// The most digests that are read from the manifests of one repository, to delete an image or to find the images that
-/// are protected from eviction.
+/// The most digests to read from the manifests of one repository. They are read to delete an image, or to find out
+/// which images are protected from eviction.
 pub(crate) const CONTENT_MAX: usize = 500_000;
 /// Most blobs and manifests that are deleted together with an image. The rest stays until it is evicted.
 const DELETED_MAX: usize = 1000;
 /// The number of manifests that are read in one table scan. Each references at most a few thousand digests.
 const MANIFESTS_AT_ONCE: usize = 100;
 
-/// The rules that may protect images of a repository from removal: those that pin a tag to a digest, and those that
-/// hold back new digests (cooldowns). Returns one set of rules for each virtual registry that uses the upstream and has
-/// such rules.
+/// The rules that may protect images of a repository from removal. Such a rule pins a tag to a digest, or sets a
+/// minimum age for new images (a cooldown). Returns one set of rules per virtual registry, for the registries that use
+/// the upstream and have such rules.
 pub(crate) fn keeping_rules(
     registries: &[Registry],
     links: &[Link],

@@ -39,9 +39,8 @@ pub(crate) fn complete(context: &mut Context<'_>, completion: &Completion) -> Re
         None => None,
         Some(fetched) => {
             let by_digest = digest_entry(&completion.entry, fetched.object.digest);
-            // Content that was downloaded with the upstream's previous password is discarded. If it were recorded now,
-            // it would count as delivered with the new password, and be shared with other upstreams that use that
-            // password.
+            // A download is discarded if it used the upstream's previous password. Otherwise its content would count as
+            // fetched with the new password, and be shared with other upstreams that use the new one.
             let has_earlier_password = match &completion.key {
                 LeaseKey::Blob { source, .. } => {
                     upstream.settings.rotation().is_some() && source.credential != upstream.source().credential
@@ -242,8 +241,8 @@ pub(crate) fn record_route(context: &mut Context<'_>, key: &TagKey, route: &Rout
     Ok(Outcome::Done)
 }
 
-/// Whether the upstream that `route` points to has the tag cached. For a name of one word, such as `alpine`, the
-/// official image `library/alpine` counts too.
+/// Whether the tag is cached for the upstream named in `route`. For a one-word name such as `alpine`, the official
+/// image `library/alpine` counts too.
 pub(crate) fn leads_to_tag(
     context: &Context<'_>,
     route: &Route,
@@ -344,8 +343,8 @@ pub(crate) fn remove(context: &mut Context<'_>, entry: &EntryRef, links: &[Link]
     Ok(examined)
 }
 
-/// Removes the list of the digests that a manifest references. For those that were never cached, also removes the
-/// descriptor and the record of use. Returns the length of the list.
+/// Removes a manifest's list of referenced digests. If a referenced digest was never cached, its descriptor and its
+/// record of use are removed too. Returns the length of the list.
 fn remove_children(context: &mut Context<'_>, manifest: &EntryRef, key: &[u8]) -> Result<usize, ApplyError> {
     let Some(Children(children)) = load(context.rows, Table::Children, key)? else { return Ok(0) };
     for child in &children {
@@ -359,7 +358,8 @@ fn remove_children(context: &mut Context<'_>, manifest: &EntryRef, key: &[u8]) -
     Ok(children.len())
 }
 
-/// Whether an entry is a tag, or a manifest whose list of referenced digests is stored.
+/// Whether a cache entry stands for an image. A tag always does. A manifest does if the list of its referenced digests
+/// is stored.
 pub(crate) fn is_image(context: &Context<'_>, entry: &EntryRef) -> Result<bool, ApplyError> {
     match &entry.reference {
         Reference::Tag(_) => Ok(true),
@@ -394,9 +394,10 @@ pub(crate) fn purge(context: &mut Context<'_>, entry: &EntryRef) -> Result<Outco
     Ok(Outcome::Done)
 }
 
-/// Returns the current digest of a tag if a rule needs the tag's history of digests: a pin, or a cooldown (a minimum
-/// age for new images). Deleting the tag from the cache then removes only that manifest, and keeps the history. Without
-/// the history, an image that is still too new would look like the tag's first image, and be served at once.
+/// Returns the current digest of a tag if a rule needs the tag's earlier digests. Such a rule pins the tag to a digest,
+/// or sets a minimum age for new images. Deleting the tag from the cache then removes only that manifest, and keeps the
+/// history. Without the history, an image that is still too new would look like the tag's first image, and be served at
+/// once.
 fn steered_digest(context: &Context<'_>, entry: &EntryRef, links: &[Link]) -> Result<Option<Digest>, ApplyError> {
     let EntryRef { upstream, repository, reference: Reference::Tag(tag) } = entry else { return Ok(None) };
     let row: Option<TagEntry> = load(context.rows, Table::Tags, &table::tag_key(*upstream, repository, tag))?;

@@ -71,8 +71,8 @@ pub(super) fn entry_recorded(
     add(context, entry, row, now)
 }
 
-/// Removes the index row of a cache entry that became invalid when its upstream was changed, deleted or had its cache
-/// cleared.
+/// Removes the index row of an invalid cache entry. An entry becomes invalid when its upstream is changed or deleted,
+/// or when the upstream's cache is cleared.
 pub(super) fn remove_invalidated(
     context: &mut Context<'_>,
     entry: &EntryRef,

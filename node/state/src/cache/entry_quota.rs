@@ -67,8 +67,8 @@ pub(crate) fn drop_unused(
     Ok(Outcome::UnusedDropped { next })
 }
 
-/// Moves a cache entry from the quota of `group` to that of another group (tenant) that has used it. This keeps one
-/// group's quota from removing an entry that others need. Returns `false` if no other group has used it.
+/// Moves a cache entry out of the quota of `group`, and into the quota of another group (tenant) that has used the
+/// entry. So one group's quota cannot remove an entry that others need. Returns `false` if no other group has used it.
 fn pass_to_other_group(
     context: &mut Context<'_>,
     group: GroupId,

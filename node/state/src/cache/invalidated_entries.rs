@@ -1,4 +1,5 @@
-//! Removes the cache entries that became invalid when their upstream was changed, deleted or had its cache cleared.
+//! Removes invalid cache entries. An entry becomes invalid when its upstream is changed or deleted, or when the
+//! upstream's cache is cleared.
 //!
 //! Invalidated entries are invisible at once. Their rows, and with them the references to stored objects, are removed in steps.
 
@@ -49,8 +50,8 @@ fn drop_group(
         let parsed = table::parse_indexed_key(key);
         let (entry, created_at) = parsed.ok_or(InvalidKey(Table::Indexed))?;
         let is_removed = match &entry.reference {
-            // The row of a tag stays as long as its upstream exists. It shows that this upstream once delivered the
-            // tag, which keeps upstreams with a lower priority from being asked for it.
+            // The row of a tag stays as long as its upstream exists. The row shows that this upstream once delivered
+            // the tag, so upstreams with a lower priority are not asked for the tag.
             Reference::Tag(_) => !exists,
             Reference::Digest(_) => is_invalidated(context, &entry, epoch)?,
         };

@@ -1,11 +1,12 @@
 //! Tracks when cache entries were last used. A request for a tag or manifest also counts as a use of everything that it
 //! references.
 //!
-//! A client that already has the layers of an image does not request them again, and a client that has the whole image only sends
-//! a HEAD request for its tag. Neither is a download, but the whole image has to stay in the cache: the next client may need all
-//! of it while the upstream is unavailable. So when a tag or manifest is requested, [`record_request`] records a use of everything
-//! that it names, from an index down to the layers, and of its signatures: once per image in [`limits::LAST_USED_INTERVAL`], or more often if unused images
-//! are evicted soon. The quota of entries then decides by [`at`], for one entry at a time.
+//! A client does not request layers that it already has. If it has the whole image, it only sends a HEAD request for
+//! the tag. Even so, the whole image has to stay in the cache: the next client may need all of it while the upstream is
+//! unavailable. So when a tag or manifest is requested, [`record_request`] records a use of everything that it names,
+//! from an index down to the layers, and of its signatures. This happens once per image in
+//! [`limits::LAST_USED_INTERVAL`], or more often if the store evicts images after a short idle time. When a group
+//! exceeds its quota of entries, [`at`] tells which ones are unused.
 //!
 //! Invariant: according to [`at`], the content of a manifest was used at least as recently as the manifest itself. A recorded
 //! use therefore counts until the next one is recorded.

@@ -1,7 +1,7 @@
-//! Links, each of which attaches one upstream to a virtual registry at a position in its lookup order.
+//! Links between virtual registries and upstreams. A link gives one upstream a position in a registry's lookup order.
 //!
 //! Invariants: the positions of a registry's links run from 1 without gaps. An upstream is linked at most once to a
-//! registry. Each change invalidates the registry's routes, which remember the upstream that has each tag. A registry
+//! registry. Each change invalidates the registry's routes (its records of which upstream serves each tag). A registry
 //! that allows anonymous pulls uses no upstream of another group, unless an admin decided so. This is checked when an
 //! upstream is linked, when anonymous pulls are allowed, and when the address or account of an upstream changes.
 
@@ -96,8 +96,8 @@ pub(super) fn invalidate_routes(context: &mut Context<'_>, id: RegistryId) -> Re
     Ok(store(context.rows, Table::Registries, &id_key(id.0), &registry)?)
 }
 
-/// Detaches an upstream from a virtual registry, and renumbers the remaining upstreams. Also invalidates the registry's
-/// stored results of which upstream serves each tag.
+/// Detaches an upstream from a virtual registry, and renumbers the remaining upstreams. The registry also forgets which
+/// upstream serves each tag.
 pub(super) fn remove(context: &mut Context<'_>, registry: RegistryId, upstream: UpstreamId) -> Result<(), ApplyError> {
     let (removed, remaining): (Vec<_>, Vec<_>) =
         of_registry(context, registry)?.into_iter().partition(|link| link.upstream == upstream);

@@ -11,8 +11,8 @@ use crate::rows::{load, load_all, store};
 use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
 
-/// The most former path prefixes of virtual registries that one group keeps, so that no other group can take them.
-/// Beyond this number, the oldest one becomes free.
+/// A group keeps the former path prefixes of its virtual registries, so that no other group can take them. This is the
+/// most that it keeps: beyond this number, the oldest prefix becomes free.
 const FORMER_MAX: usize = 100;
 
 fn key(prefix: &Prefix) -> &[u8] {

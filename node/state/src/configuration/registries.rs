@@ -88,9 +88,9 @@ pub(crate) fn update(context: &mut Context<'_>, update: &UpdateRegistry) -> Resu
     if let Some(warm_up) = &update.warm_up {
         let is_same_list =
             warm_up.as_ref().zip(before.warm_up.as_ref()).is_some_and(|(new, old)| new.has_settings_of(old));
-        // A warm-up downloads a list of images in advance. Its result is stored only if the list is still the one that
-        // was run, so that a late result does not restore an old list. Saving an unchanged list has no effect, so that
-        // the result of its last run is kept.
+        // A warm-up downloads a list of images in advance. The result of a run is stored only if the list has not
+        // changed meanwhile, so that a late result does not restore an old list. If a user saves an unchanged list,
+        // nothing is written, which keeps the result of the last run.
         let applies = if is_run_result { is_same_list } else { !is_same_list };
         if applies {
             registry.warm_up.clone_from(warm_up);
@@ -146,8 +146,8 @@ pub(crate) fn purge(context: &mut Context<'_>, id: RegistryId) -> Result<Outcome
     Ok(Outcome::Done)
 }
 
-/// Returns the links that attach upstreams to a virtual registry. Also returns those of its upstreams that belong to
-/// the same group and that no other registry uses.
+/// Returns the links that attach upstreams to a virtual registry. Also returns the registry's exclusive upstreams: they
+/// belong to the same group, and no other registry uses them.
 fn upstreams_of(context: &Context<'_>, registry: &Registry) -> Result<(Vec<Link>, Vec<UpstreamId>), ApplyError> {
     let (own, others): (Vec<_>, Vec<_>) =
         links::all(context)?.into_iter().partition(|link| link.registry == registry.id);

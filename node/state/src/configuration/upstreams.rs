@@ -119,8 +119,9 @@ pub(crate) fn update(
         ..before.clone()
     };
     size_limit::check(context, Some(before.group), Some(&before), &upstream)?;
-    // Each virtual registry remembers which upstream serves a tag. These records become invalid if the upstream's
-    // address or account changes, or a setting that decides which images it is asked for.
+    // Each virtual registry remembers which upstream serves a tag. These records become invalid when the upstream's
+    // address or account changes. They also become invalid when a setting changes which images the upstream is asked
+    // for.
     if source_changed
         || before.settings.host_only != settings.host_only
         || before.settings.policy() != settings.policy()
@@ -159,9 +160,9 @@ fn check_open_elsewhere(
     Ok(())
 }
 
-/// Stores the password of an upstream encrypted with another key. The password itself is unchanged, so no cache entries
-/// are invalidated. The update time changes, so that an update based on the previous row is refused and does not
-/// restore the old ciphertext.
+/// Replaces the stored password of an upstream after it was re-encrypted with another key. The password itself is
+/// unchanged, so no cache entries are invalidated. The update time changes. An update based on the previous row is
+/// therefore refused, and cannot restore the old ciphertext.
 pub(crate) fn reseal(
     context: &mut Context<'_>,
     id: UpstreamId,
@@ -188,8 +189,8 @@ fn next_update_time(context: &Context<'_>, upstream: &Upstream) -> Timestamp {
     context.counters.now.max(Timestamp(upstream.updated_at.0.saturating_add(1)))
 }
 
-/// Makes all virtual registries that use the upstream forget which upstream serves each tag. With another address,
-/// account or rules, this upstream may have tags that it did not have before.
+/// Virtual registries remember which upstream serves each tag. This invalidates those records in all registries that
+/// use the upstream. With another address, account or rules, the upstream may have new tags.
 fn invalidate_routes(context: &mut Context<'_>, upstream: UpstreamId) -> Result<(), ApplyError> {
     for registry in linked_to(context, upstream)? {
         links::invalidate_routes(context, registry)?;

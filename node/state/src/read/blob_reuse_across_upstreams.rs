@@ -8,12 +8,12 @@ use super::content_access;
 use crate::rows::{InvalidKey, Rows, RowsError};
 use crate::table::{self, Table};
 
-/// The most upstreams, and the most repositories of each, that are examined to decide whether a stored blob may be
-/// shared. If none of them allows it, the blob is downloaded again.
+/// Limits the check whether a stored blob may be shared: it examines at most this many upstreams, and this many
+/// repositories of each. If none of them allows it, the blob is downloaded again.
 const EXAMINED_MAX: usize = 32;
 
-/// Whether `upstream` has access to the source of a stored blob. It needs the same address and account as an upstream
-/// that has downloaded the digest, and its rules must allow the repository of that download.
+/// Whether `upstream` could have downloaded a stored blob itself. Some upstream with the same address and account must
+/// have downloaded the digest, and the rules of `upstream` must allow the repository of that download.
 ///
 /// Only then may the stored blob be used after the upstream merely confirms that it has the digest. Otherwise a
 /// malicious server could obtain private content by confirming every digest.

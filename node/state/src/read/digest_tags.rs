@@ -15,12 +15,13 @@ use roadstead_proto::wire::Record as _;
 use crate::rows::{InvalidKey, Rows, RowsError, load, pages};
 use crate::table::{self, Table};
 
-/// Most manifests, and most tags, of a repository that are examined. Tags beyond this limit are not found.
+/// The search examines at most this many manifests of a repository, and this many tags. Tags beyond this limit are not
+/// found.
 const ROWS_MAX: usize = 20_000;
 /// Number of rows in one scan. The row of a manifest lists at most some thousand digests.
 const ROWS_AT_ONCE: usize = 100;
-/// The most tags in a response. Those that were seen earliest are kept, because they are the first to reach the minimum
-/// age that a cooldown rule requires.
+/// The most tags in a response. The earliest seen are kept, because they are the first to be old enough for a cooldown
+/// rule (a minimum age of images).
 const TAGS_MAX: usize = 100;
 
 pub fn digest_tags(rows: &dyn Rows, query: &DigestTagsQuery) -> Result<DigestTags, RowsError> {

@@ -213,8 +213,8 @@ fn path_contains(entry: &EntryRef, kind: ContentKind, search: &str) -> bool {
     format!("/{}", entry.relative_path(kind)).to_ascii_lowercase().contains(search)
 }
 
-/// Looks up one cache entry. It also finds an invalidated tag, which is kept only to stop upstreams with a lower
-/// priority from delivering the same name.
+/// Looks up one cache entry. It also finds invalidated tags. Those are kept only so that no upstream with a lower
+/// priority can deliver the same name.
 pub fn entry(rows: &dyn Rows, entry: &EntryRef) -> Result<Option<CachedEntry>, RowsError> {
     let Some(upstream) = upstream(rows, entry.upstream)? else { return Ok(None) };
     // `ContentKind::Manifest` is used only if the entry is a tag, which always points to a manifest. For a digest, the

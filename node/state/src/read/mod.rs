@@ -83,8 +83,8 @@ pub fn tag_entry(
     }
 }
 
-/// What the metadata knows about a digest: where it is stored, and for each queried upstream, whether that has
-/// delivered it for the repository, and its descriptor.
+/// Reads where a digest is stored. For each queried upstream, also reads the digest's descriptor, and whether the
+/// upstream has delivered the digest for the repository.
 pub fn content(rows: &dyn Rows, query: &ContentQuery, revision: Revision) -> Result<ContentView, RowsError> {
     let mut upstreams = Vec::with_capacity(query.upstreams.len());
     for id in &query.upstreams {

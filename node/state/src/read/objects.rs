@@ -105,8 +105,8 @@ fn last_use(rows: &dyn Rows, entry: &EntryRef) -> Result<Timestamp, RowsError> {
     Ok(load::<ContentAccess>(rows, Table::ContentAccess, &key)?.map(|access| access.created_at).unwrap_or_default())
 }
 
-/// Returns the keys in `objects` that the metadata does not record as the current stored copy of their digest in the
-/// region.
+/// Returns the unknown keys in `objects`. A key is known if the metadata records it as the region's current copy of its
+/// digest.
 pub fn unknown_objects(rows: &dyn Rows, region: &RegionId, objects: &[ObjectKey]) -> Result<Vec<ObjectKey>, RowsError> {
     let mut unknown = Vec::new();
     for object in objects {

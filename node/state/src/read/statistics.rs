@@ -93,8 +93,8 @@ struct Sums<'a> {
     span: RangeInclusive<HalfHour>,
     /// The time span that one sum covers, in half hours.
     period: u8,
-    /// The sums that are still being added to, keyed by encoded labels. Each value has one sum for each period of the
-    /// day that is being read, or a single one for a total.
+    /// The running sums, keyed by encoded labels. Each value has one sum for each period of the current day of the
+    /// scan. If the query asks for totals, it has a single sum.
     open: HashMap<Vec<u8>, Vec<Counts>>,
     /// The finished sums, in the order of the response.
     closed: Vec<Sum>,
@@ -212,8 +212,8 @@ impl<'a> Sums<'a> {
     }
 }
 
-/// Attributes pulls by digest to tags. A tag qualifies if the account has resolved it more often than it has pulled it.
-/// `rows` are the counts of one account in one repository on one day, the row without a tag first.
+/// Assigns pulls by digest to the tags that probably caused them. A tag qualifies if it has more lookups than pulls.
+/// `rows` are the counts of one account in one repository on one day. The row without a tag comes first.
 ///
 /// A client resolves a tag, and then downloads the manifest by its digest. If a load balancer sends these requests to different
 /// gateways, one counts a lookup and the other a pull without a tag. Several such tags get equal shares, up to their lookups.

@@ -1,7 +1,7 @@
 //! Adds the counts that gateways report to the statistics.
 //!
-//! Both tables have one row for each day and set of labels. A row of `Table::StatisticsByHalfHour` has the half hours of its day
-//! inside, because a row for each half hour would make a query about 40 days read 48 times as many rows.
+//! Both tables have one row for each day and set of labels. A row of `Table::StatisticsByHalfHour` has the half hours
+//! of its day inside, because with one row per half hour, a query would have to read 48 times as many rows.
 //!
 //! Clients choose the labels, such as repository names, so each kind of statistic (series) has a limited number of rows
 //! a day. A group may use at most as many rows as are still free. A single group therefore gets at most half, and the

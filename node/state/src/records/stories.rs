@@ -1,8 +1,8 @@
 //! Stores and searches stories: the recorded steps of requests that failed, were slow or met a fault.
 //!
 //! Their space is limited. The stories of one group, cause and outcome are a *series*. If space is short, the largest
-//! series loses its oldest story. So a client that requests absent tags without end displaces only other such stories
-//! of its own group. Clients without a token have series and a space of their own.
+//! series loses its oldest story. So if a client keeps requesting missing tags, it displaces only similar stories of
+//! its own group. Clients without a token have separate series and a separate size limit.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Eviction: which images are deleted when the store of a region is too full or they exceed an age limit, and which are protected.
+//! Evicts images when the store of a region is too full, or when they exceed an age limit. Also decides which images
+//! are protected from eviction.
 //!
 //! Objects are selected in the order of their last use, while the raft command is applied. A use of a manifest counts
 //! as a use of its layers too, so the manifest comes first in that order. Evicting it also removes the content that no
@@ -28,11 +29,11 @@ use crate::{ApplyError, Context, read};
 /// The most cache entries and stored objects that one raft command of an eviction examines or removes. The limit lets
 /// other commands be applied in between.
 const EVICTION_STEP: usize = 1000;
-/// One raft command of an eviction ends once it has this many removed cache entries to report to the gateways. This
-/// keeps each change event small, because nodes keep thousands of them in memory.
+/// An eviction reports removed cache entries to the gateways. One raft command ends once it has this many to report.
+/// This keeps each change event small, because nodes keep thousands of them in memory.
 const ANNOUNCED_MAX: usize = 50;
-/// Most digests that are read from a repository's manifests to find the layers that can be evicted together with an
-/// image. In a larger repository, each layer is evicted separately, by its own last use.
+/// Limits the search for layers that can be evicted together with an image. The search reads at most this many digests
+/// from the repository's manifests. In a larger repository, each layer is evicted separately, by its own last use.
 const CONTENT_MAX: usize = 50_000;
 
 /// Evicts the least recently used objects of a region until the remaining ones take at most `eviction.live_bytes`.
@@ -52,7 +53,8 @@ pub(crate) fn evict(context: &mut Context<'_>, eviction: &EvictObjects) -> Resul
     Ok(Outcome::Evicted(evicted))
 }
 
-/// Evicts the objects of a group that exceed the age limit of its cleanup policy. Each command does a limited part of the work.
+/// Evicts a group's objects once they exceed the age limit of its cleanup policy. Each command does a limited part of
+/// the work.
 pub(crate) fn evict_unused(
     context: &mut Context<'_>,
     region: &RegionId,
@@ -109,7 +111,8 @@ fn evict_in_order(
     Ok((Evicted { objects, bytes, is_complete }, step.evicted))
 }
 
-/// Finds another group (tenant) that has used the object, and whose share of the store or age limit would let it stay.
+/// Finds another group (tenant) that would keep the object. That group must have used the object, and its share of the
+/// store or its age limit must let the object stay.
 fn other_user(
     context: &Context<'_>,
     order: &EvictionOrder,
@@ -155,8 +158,8 @@ struct Step<'a> {
 
 struct Repository {
     images: RepositoryImages,
-    /// The digests that belong to images that are protected from eviction. This includes the same repository at the
-    /// other upstreams of the same virtual registries, because a virtual registry may serve a layer from any of its
+    /// The digests of all images that are protected from eviction. This includes the same repository at the other
+    /// upstreams of the same virtual registries, because a virtual registry may serve a layer from any of its
     /// upstreams.
     protected: HashSet<Digest>,
     /// Whether the whole repository is protected from eviction, because it has too many tags or manifests to find out
@@ -165,7 +168,7 @@ struct Repository {
 }
 
 impl<'a> Step<'a> {
-    /// Evicts objects until the goal of the eviction is reached, or the work limit of one raft command. Returns whether
+    /// Evicts objects until the eviction reaches its goal, or the raft command reaches its work limit. Returns whether
     /// the eviction is complete.
     fn run(&mut self, context: &mut Context<'_>, order: &mut EvictionOrder) -> Result<bool, ApplyError> {
         let live_bytes = match order.goal {
@@ -333,9 +336,9 @@ impl<'a> Step<'a> {
         Ok(content)
     }
 
-    /// Removes `references`, the cache entries that refer to an evicted object. For a manifest, also removes the
-    /// content that no other image references and that was not used on its own. Returns `false` if entries may be left,
-    /// because the work limit of one raft command was reached.
+    /// Removes `references`, the cache entries that refer to an evicted object. For a manifest, also removes its
+    /// content, unless another image references that content or it was used on its own. Returns `false` if entries may
+    /// be left, because the work limit of one raft command was reached.
     fn remove_images(&mut self, context: &mut Context<'_>, references: &[EntryRef]) -> Result<bool, ApplyError> {
         let before = self.work;
         for entry in references {

@@ -1,4 +1,4 @@
-//! In which order the objects of a region are evicted, and the part of the store that each group may take.
+//! Decides the order in which a region's objects are evicted, and each group's part of the store.
 //!
 //! The groups (tenants) have equal parts of the store, and may also take what the others leave unused. An object is
 //! charged to the group that pulled it first. If space is needed, objects are evicted in the order of their last use,
@@ -10,8 +10,8 @@
 //! Prefetched layers that no client has read are evicted first, as far as they take more than a tenth of the store.
 //! That tenth is divided among the groups in the same way.
 //!
-//! The age limit of a group evicts its objects in the same order. It spares protected images, and what another group has used and
-//! would keep for longer.
+//! A group's age limit evicts its objects in the same order. It spares protected images. It also spares an object if
+//! another group has used it and would keep it for longer.
 //!
 //! Invariants: each live object has one row in [`Table::EvictionOrder`]; [`Table::GroupUsage`] is the sum of a group's objects.
 
@@ -32,8 +32,8 @@ use crate::{ApplyError, Context};
 /// How long an unused object is safe from eviction while its group stays within its share of the store. Without this
 /// limit, the images of past projects would take most of a store with many groups.
 const EVICTION_GRACE: Duration = Duration::from_hours(7 * 24);
-/// Prefetched layers that no client has read yet may take a tenth of the store before they are evicted first. They need
-/// some room even in a full store, because clients usually request them within seconds.
+/// Limits the space for prefetched layers that no client has read yet. Above a tenth of the store, they are the first
+/// to be evicted. They need some room even in a full store, because clients usually request them within seconds.
 const UNREAD_DIVISOR: u64 = 10;
 /// Number of objects of a group that are read in one scan. The first scan reads only one, because most groups lose no
 /// object in an eviction step.
@@ -89,8 +89,8 @@ fn all_usage(context: &Context<'_>, region: &RegionId) -> Result<Vec<(GroupId, G
     rows.iter().map(parse).collect()
 }
 
-/// The max-min fair share of `total` for groups that use `taken` bytes each: what small groups leave unused is divided
-/// equally among the others. Returns `u64::MAX` if everything fits.
+/// Computes the max-min fair share of `total` bytes. `taken` lists the bytes that each group uses. Space left unused by
+/// small groups is divided equally among the others. Returns `u64::MAX` if everything fits.
 fn part_of(total: u64, mut taken: Vec<u64>) -> u64 {
     taken.sort_unstable();
     let mut left = total;
@@ -176,7 +176,7 @@ pub(super) enum Goal {
     },
 }
 
-/// Yields the objects that one batch of an eviction may remove, in the order in which they are evicted.
+/// Yields the candidates for one batch of an eviction, in the order in which they are evicted.
 pub(super) struct EvictionOrder {
     pub(super) region: RegionId,
     pub(super) goal: Goal,

@@ -4,10 +4,10 @@
 //! An object is live while [`Table::Locations`] names it. It is retired when the last repository loses access to its digest, when
 //! another object replaces it, when it is evicted, or when its record comes too late. Gateways delete retired objects.
 //!
-//! Invariants: each content access has a reference; each location has a row in
-//! [`Table::Objects`] and a place in the [eviction order](super::eviction_order); the content of a manifest does not come before the
-//! manifest in the eviction order, unless the manifest is protected or no client has read the content, so that whole images are
-//! evicted, manifest first; [`Table::StoreUsage`] is the sum of the rows.
+//! Invariants: Each record that lets a repository serve a digest has a row in `Table::References`. Each location has a
+//! row in [`Table::Objects`] and a place in the [eviction order](super::eviction_order). A manifest comes before its
+//! content in that order, so that whole images are evicted. The exceptions are protected manifests, and content that no
+//! client has read. [`Table::StoreUsage`] is the sum of the rows.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ use crate::{ApplyError, Context, read};
 /// A download updates the last use of a blob, and with it the eviction order, only if the recorded time is at least
 /// this old. For a popular blob, that saves three row writes on most downloads.
 const DOWNLOAD_PRECISION: Duration = Duration::from_mins(1);
-/// How often the use of a popular image is recorded during the time that an unused image survives in the store. If uses
+/// The use of a popular image is recorded this many times within the time that the store keeps an unused image. If uses
 /// were recorded too rarely, images in use would look unused, and be evicted.
 const USES_UNTIL_EVICTION: u32 = 16;
 
@@ -150,8 +150,8 @@ pub(super) fn change_group(
     replace(context, region, digest, object, StoredObject { group, ..object })
 }
 
-/// The minimum time between two recorded uses of an image. It is shorter in a store that evicts unused images after a
-/// short time.
+/// The minimum time between two recorded uses of an image. The sooner the store evicts unused images, the shorter this
+/// interval is.
 pub(crate) fn use_interval(context: &Context<'_>, region: &RegionId) -> Result<Duration, ApplyError> {
     let Some(until) = usage(context, region)?.evicted_until else { return Ok(limits::LAST_USED_INTERVAL) };
     let kept = context.counters.now.since(until);
@@ -229,8 +229,8 @@ pub(super) fn protect(
     replace(context, region, digest, object, StoredObject { protected_position, is_unread: false, ..object })
 }
 
-/// Clears the mark that protects an object from eviction on at most `limit` objects, so that the next eviction checks
-/// them again. Returns their number.
+/// Removes the eviction protection from at most `limit` objects, so that the next eviction checks them again. Returns
+/// their number.
 pub(super) fn forget_protected(
     context: &mut Context<'_>,
     region: &RegionId,
@@ -245,7 +245,7 @@ pub(super) fn forget_protected(
     Ok(protected.len())
 }
 
-/// Advances `evicted_until`, the latest time at which any evicted object was last used. It shows how long unused images
+/// Advances `evicted_until`: the most recent last-use time among all evicted objects. It shows how long unused images
 /// stay in the store.
 pub(super) fn record_evicted(
     context: &mut Context<'_>,

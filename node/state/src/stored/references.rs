@@ -12,7 +12,7 @@ use crate::rows::{InvalidKey, Rows, RowsError};
 use crate::table::{self, Table};
 use crate::{ApplyError, Context, read};
 
-/// The most repositories that are examined to find another group (tenant) that uses a stored object.
+/// Limits the search for another group (tenant) that uses a stored object: at most this many repositories are examined.
 const REFERENCES_EXAMINED: usize = 100;
 
 /// Records that a repository refers to a cached digest, which keeps the digest's stored objects from being deleted as
@@ -52,8 +52,8 @@ pub(crate) fn remove(
     Ok(())
 }
 
-/// Moves a stored object to the storage share of another group (tenant) that uses it, if its current group no longer
-/// does. `removed` is the upstream whose reference to the object was just removed.
+/// If a stored object's group (tenant) no longer uses it, moves the object to the storage share of a group that does.
+/// `removed` is the upstream whose reference to the object was just removed.
 fn find_group(
     context: &mut Context<'_>,
     region: &RegionId,

@@ -72,7 +72,7 @@ pub fn digest_prefix(digest: &Digest) -> Vec<u8> {
     Key::default().digest(digest).0
 }
 
-/// The region in a `Table::Locations` key whose digest takes `prefix` bytes.
+/// Parses the region from a `Table::Locations` key. `prefix` is the length of the digest at the start of the key.
 pub fn region_of_location_key(key: &[u8], prefix: usize) -> Option<RegionId> {
     let text = key.get(prefix..)?.strip_suffix(&[0])?;
     std::str::from_utf8(text).ok()?.parse().ok()
@@ -177,7 +177,7 @@ pub fn parse_eviction_key(key: &[u8]) -> Option<(EvictionPosition, Digest)> {
     parts.finish((position, digest))
 }
 
-/// The key at which a scan of `Table::RetiredObjects` starts, to find the objects of a region that were marked for
+/// The start key for a scan of `Table::RetiredObjects`. The scan finds the region's objects that were marked for
 /// deletion after the raft log index `revision`.
 pub fn retired_after(region: &RegionId, revision: Revision) -> Vec<u8> {
     Key(region_key(region)).id(revision.0.saturating_add(1)).0
@@ -228,8 +228,8 @@ pub fn indexed_prefix(upstream: UpstreamId, epoch: Epoch) -> Vec<u8> {
     Key::default().id(upstream.0).id(epoch.0).0
 }
 
-/// The key at which a scan of `Table::Indexed` starts in order to list the upstream's cache entries that were created
-/// at `at` or earlier. That table is sorted newest first, so the scan skips all newer entries.
+/// The start key for a scan of `Table::Indexed`. The scan lists the upstream's cache entries that were created at `at`
+/// or earlier. That table is sorted newest first, so the scan skips all newer entries.
 pub fn indexed_since(upstream: UpstreamId, epoch: Epoch, at: Timestamp) -> Vec<u8> {
     Key(indexed_prefix(upstream, epoch)).id(u64::MAX - at.0).0
 }

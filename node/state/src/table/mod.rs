@@ -1,4 +1,6 @@
-//! The table of everything persisted: stable ids, keys and value types.
+//! Lists all tables of the metadata. Each line below gives a table's stable id, its name, the parts of its key, the
+//! protobuf type of its value, and the operations that write it. "Completion" means recording a finished download.
+//! "Stories" are the records of failed or slow requests.
 //!
 //! | id | table | key | value (`record.proto`) | written by |
 //! |---|---|---|---|---|

@@ -5,8 +5,8 @@ use roadstead_proto::records::statistics::Series;
 
 use super::keys::id_key;
 
-/// Marks the keys of the rows that count how many statistics rows a day has. It takes the place of the byte that names
-/// the kind of statistic (`Series`), so the two kinds of keys never collide.
+/// The byte that marks the key of a row counter. Such a counter holds the number of statistics rows of one day. Other
+/// keys have the kind of statistic (`Series`) in this position, so the two never collide.
 const ROW_COUNT: u8 = u8::MAX;
 
 /// The common key prefix of all rows of one kind of statistic (series) on one day.
@@ -14,8 +14,8 @@ pub fn series_prefix(day: Day, series: Series) -> Vec<u8> {
     [&id_key(day.0.into())[..], &[series as u8]].concat()
 }
 
-/// The key of the counter of how many rows one kind of statistic (series) has on one day. It counts the rows of
-/// `group`, or of all groups if that is `None`.
+/// The key of a counter that holds the number of rows for one kind of statistic (series) on one day. It counts the rows
+/// of `group`, or of all groups if that is `None`.
 pub fn row_count_key(day: Day, series: Series, group: Option<u64>) -> Vec<u8> {
     let mut key = [&id_key(day.0.into())[..], &[ROW_COUNT, series as u8]].concat();
     key.extend(group.into_iter().flat_map(id_key));

@@ -43,8 +43,7 @@ pub struct Choice<'a> {
     pub is_young: bool,
 }
 
-/// A pull is refused because every digest that could be served is newer than the minimum age that a `cooldown` rule
-/// demands.
+/// The reason for refusing a pull: a `cooldown` rule demands a minimum age, and every available digest is too new.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Held<'a> {
     pub rule: &'a RegistryRule,
@@ -97,8 +96,8 @@ impl ImageRules {
         self
     }
 
-    /// The rules for `repository`, which a `replace` rule has substituted for the requested one. `replace` rules are
-    /// left out, so that replacements cannot form a loop.
+    /// The rules for a replacement image. A `replace` rule has substituted `repository` for the requested repository.
+    /// `replace` rules are left out, so that replacements cannot form a loop.
     #[must_use]
     pub fn of_replacement(&self, repository: &RepositoryName) -> Self {
         let of_client = self.of_client & select(&self.rules, |one| one.rule.effect != Effect::Replace);
@@ -157,8 +156,8 @@ impl ImageRules {
         self.matching().filter(|one| one.rule.effect == Effect::Replace)
     }
 
-    /// The warning for a pull, and the rule that causes it. If a rule will start to apply to the image on a future
-    /// date, the warning announces the earliest such rule. Otherwise it comes from a `warn` rule.
+    /// The warning for a pull, and the rule that causes it. If any rules will start to apply to the image on a future
+    /// date, the warning announces the earliest of them. Otherwise it comes from a `warn` rule.
     pub fn warning(&self, tag: Option<&Tag>) -> Option<(&RegistryRule, &Notice)> {
         let will_decide = |one: &&RegistryRule| {
             let from = one.rule.from.filter(|from| *from > self.now);
@@ -177,8 +176,8 @@ impl ImageRules {
         (!is_exempt).then_some((warning, &warning.notice))
     }
 
-    /// Selects the digest to serve for a tag under a `pin` rule (which fixes it) or a `cooldown` rule (which delays new
-    /// digests). `None` if no such rule applies, so that the tag's current digest is served. `history` is only used for
+    /// Selects the digest to serve for a tag. A `pin` rule fixes the digest, and a `cooldown` rule delays new digests.
+    /// `None` if no such rule applies, so that the tag's current digest is served. `history` is only used for
     /// cooldowns.
     ///
     /// # Errors
@@ -229,9 +228,9 @@ impl ImageRules {
         self.in_force(Effect::Cooldown).any(|one| one.rule.delay > Some(self.now.since(cached_at)))
     }
 
-    /// Applies the rules that delay new digests (cooldowns) to a manifest that is requested by its digest. The manifest
-    /// is allowed if a pull of one of its tags could get this manifest, or an index that lists it. Returns a warning
-    /// for the client if the manifest is allowed although it is still too new.
+    /// Applies `cooldown` rules (a minimum age of images) to a request for a manifest by its digest. The manifest is
+    /// allowed if a pull by tag could get it, directly or through an index. Returns a warning for the client if the
+    /// manifest is allowed although it is still too new.
     ///
     /// # Errors
     /// If a cooldown holds the manifest back.
@@ -266,8 +265,8 @@ impl ImageRules {
         self.matching().any(|one| matches!(one.rule.effect, Effect::Pin | Effect::Cooldown))
     }
 
-    /// The digests that must not be evicted from the cache: pinned digests, new digests that a `cooldown` rule still
-    /// delays, and the older digests that are served in their place. Rules with a future start date count too.
+    /// The digests that must not be evicted from the cache. These are pinned digests, new digests still delayed by a
+    /// `cooldown` rule, and the older digests served in their place. Rules with a future start date count too.
     pub fn kept_digests(&self, tags: &[(Tag, TagHistory)]) -> Vec<Digest> {
         let lasting =
             |effect| self.matching().filter(move |one| one.rule.effect == effect && !one.rule.has_ended(self.now));

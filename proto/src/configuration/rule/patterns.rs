@@ -1,4 +1,4 @@
-//! The patterns in rules: of images, tags and teams, and the image that replaces another.
+//! The patterns that rules use for images, tags and teams, and the target of a `replace` rule.
 
 use std::str::FromStr;
 
@@ -10,7 +10,7 @@ use crate::records::statistics::team;
 
 /// The maximum number of image patterns that can be reserved for one upstream. Each is evaluated on every pull.
 const OWNED_IMAGES_MAX: usize = 50;
-/// The maximum length of a pattern that selects the teams a rule applies to. It fits the path of a CI project.
+/// The maximum length of a team pattern, which limits a rule to some clients. It fits the path of a CI project.
 const TEAM_MAX: usize = 255;
 
 /// A pattern of repository names.
@@ -83,8 +83,8 @@ impl ImagePattern {
         name.parse().ok().filter(|_| name != written)
     }
 
-    /// Adds the form that the pattern has at an upstream of these registries, such as `library/nginx` for `nginx`. The
-    /// written form still matches too, because some mirrors accept both names.
+    /// Adds the pattern's full form at the registry hosts `namespaces`, such as `library/nginx` for `nginx` at Docker
+    /// Hub. The written form still matches too, because some mirrors accept both names.
     pub(crate) fn qualify(&mut self, namespaces: &[Namespace]) {
         self.qualified = self.at(namespaces).map(|pattern| pattern.written);
     }

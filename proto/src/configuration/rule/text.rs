@@ -1,4 +1,5 @@
-//! Parses and prints a rule as one line of text. The line omits the rule's reason and its recommended image.
+//! Parses and prints a rule as one line of text. The line omits the rule's reason and its recommended image. These are
+//! the seven forms, where upper-case words are placeholders and brackets mark optional parts:
 //!
 //! ```text
 //! allow IMAGE[:TAG]      replace IMAGE[:TAG] with IMAGE[:TAG]      cooldown IMAGE[:TAG] DELAY [strict]

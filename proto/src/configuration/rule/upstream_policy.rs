@@ -18,10 +18,9 @@ use crate::limits;
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Rules(Vec<Rule>);
 
-/// The rules of an upstream and the patterns of the images reserved for it, adapted to the registries that it serves
-/// (`nginx` means `library/nginx` at Docker Hub). Only this type evaluates them, so that no caller can match the
-/// unadapted patterns by mistake. See
-/// [`UpstreamSettings::policy`](crate::configuration::upstream::UpstreamSettings::policy).
+/// An upstream's rules, and the patterns of the images reserved for it. Both are adapted to the upstream's registry: at
+/// Docker Hub, `nginx` means `library/nginx`. Only this type evaluates them, so that no caller can match the unadapted
+/// patterns by mistake. See [`UpstreamSettings::policy`](crate::configuration::upstream::UpstreamSettings::policy).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpstreamPolicy {
     rules: Vec<Rule>,
@@ -37,10 +36,9 @@ pub struct RuleVerdict {
 }
 
 impl Rules {
-    /// # Errors
-    /// If there are more than [`limits::RULES_MAX`] rules, or a rule is not a plain `allow` or `deny`. Teams and dates
-    /// are refused, because the upstream that is chosen for a tag is stored for all clients until the configuration
-    /// changes.
+    /// # Errors If there are more than [`limits::RULES_MAX`] rules, or a rule is not a plain `allow` or `deny`. Rules
+    /// with teams or dates are refused, because the choice of upstream for a tag is cached for all clients until the
+    /// configuration changes.
     pub fn new(rules: Vec<Rule>) -> Result<Self, RulesError> {
         if rules.len() > limits::RULES_MAX {
             return Err(RulesError::TooMany(limits::RULES_MAX));
@@ -74,8 +72,8 @@ impl UpstreamPolicy {
         policy
     }
 
-    /// Adapts the patterns of the images reserved for this upstream to the registry hosts `namespaces`, instead of the
-    /// hosts given to `new`. At Docker Hub, for example, `nginx` also matches `library/nginx`.
+    /// Adapts this upstream's patterns of reserved images to the registry hosts `namespaces`, instead of the hosts
+    /// given to `new`. At Docker Hub, for example, `nginx` also matches `library/nginx`.
     pub(crate) fn with_owned_names_at(mut self, namespaces: &[Namespace]) -> Self {
         for pattern in self.owns.iter_mut() {
             pattern.qualify(namespaces);

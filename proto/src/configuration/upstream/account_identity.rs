@@ -28,8 +28,8 @@ pub struct Credentials {
     pub password: SealedSecret,
     /// A keyed hash of the user name and password, by which credentials are compared without decrypting them.
     pub id: CredentialId,
-    /// The keyed hashes of the user name and password under earlier secret keys. During a key rotation, they show that
-    /// content recorded with an earlier hash belongs to the same credentials.
+    /// The keyed hashes of the user name and password under earlier secret keys. During a key rotation, they link
+    /// content recorded under an earlier hash to these credentials.
     pub former_ids: Vec<CredentialId>,
     /// Set by the state machine if the password replaced an earlier password of the same user. Such a change keeps the
     /// upstream's cache entries.

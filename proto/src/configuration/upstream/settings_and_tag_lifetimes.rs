@@ -101,7 +101,7 @@ pub struct UpstreamSettings {
     pub token_host: Option<Namespace>,
     /// How long a tag is fresh; zero means forever.
     pub validity: Duration,
-    /// How long a tag that is no longer fresh is still served while the upstream fails.
+    /// How long a stale tag is still served while the upstream fails.
     pub stale_if_error: Duration,
     /// What happens to a cached tag when the upstream answers 404.
     pub on_not_found: OnNotFound,
@@ -138,8 +138,8 @@ impl UpstreamSettings {
         }
     }
 
-    /// The registry hosts whose images this upstream serves: the registry that it mirrors (`stands_for`), its name if
-    /// that is a host name, and the host of its URL.
+    /// The registry hosts whose images this upstream serves. These are the mirrored registry (`stands_for`), the
+    /// upstream's name if it is a host name, and the host of its URL.
     pub fn namespaces(&self) -> impl Iterator<Item = Namespace> {
         [self.stands_for.clone(), Namespace::host(&self.name).ok(), self.url.namespace()].into_iter().flatten()
     }
@@ -162,9 +162,9 @@ impl UpstreamSettings {
         upstreams.next().is_some_and(|only| only.stands_for.is_none()) && upstreams.next().is_none()
     }
 
-    /// Whether this upstream is asked only for image names that contain its host, such as `ghcr.io/org/app`. That is
-    /// never the case if images are reserved for it (`owns`): it must get their plain names too, so that no other
-    /// upstream does.
+    /// Whether this upstream is asked only for image names that contain its host, such as `ghcr.io/org/app`. Always
+    /// `false` if images are reserved for it (`owns`). Otherwise their names without a host would go to another
+    /// upstream.
     pub fn needs_host(&self) -> bool {
         self.host_only && self.owns.patterns().is_empty()
     }

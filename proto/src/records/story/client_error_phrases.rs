@@ -14,9 +14,9 @@ pub(super) enum Symptom {
 
 pub(super) const NO_FAILURE: &str = "(no failed pull)";
 
-/// Each kind of pull error, with the lower-case phrases that show it in a client's output. Search terms are displayed
-/// with the first phrase of a kind. The order matters: the first kind that a text matches decides whether the client is
-/// the cause.
+/// Each kind of pull error, with the lower-case phrases that show it in a client's output. The first phrase also serves
+/// to display the kind. The order matters: if a text matches several kinds, the first one decides whether the client
+/// itself caused the failure.
 pub(super) const SYMPTOMS: [(Symptom, &[&str]); 15] = [
     (Symptom::OfClient(Cause::ClientDiskFull), &["no space left on device", "disk quota exceeded"]),
     (

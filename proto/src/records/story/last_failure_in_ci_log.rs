@@ -7,10 +7,10 @@ use super::names_in_line::{certain_images_in, failed_digests, images_in, request
 use crate::image::name::Reference;
 use crate::image::reference::ImageReference;
 
-/// The marker in the summary of a CI log that shows neither an error nor the completion of the pulls. It follows the
-/// list of the log's images.
+/// Ends the summary of a CI log, after the list of its images. It is added if the log shows no pull error, but does not
+/// show that the pulls completed either.
 pub(super) const NO_ERROR: &str = "(no error)";
-/// Most failures and images of each list in a [`Log`]. The last ones are kept.
+/// The most entries in each of a [`Log`]'s lists of failures and images. Beyond that, the oldest are dropped.
 const REMEMBERED_MAX: usize = 32;
 
 // The phrases in the following lists are in lower case, because lines are lower-cased before they are compared.
@@ -30,8 +30,8 @@ const CLIENT_PHRASES: [&str; 10] = [
 ];
 /// Errors that end a build or a job.
 const FINAL_ERRORS: [&str; 4] = ["failed to solve", "error building image", "creating build container", "job failed"];
-/// Registry errors that Docker prints without a prefix of its own. BuildKit repeats them below the line that names the
-/// image.
+/// Registry errors that Docker prints without a prefix of its own. BuildKit names the image in one line, and repeats
+/// these errors below it.
 const BARE_ERRORS: [&str; 3] = ["toomanyrequests:", "unauthorized: authentication", "manifest unknown"];
 /// Phrases about pulling a build cache. Such a failure is harmless, because a build continues without its cache.
 const BUILD_CACHE: [&str; 6] =
@@ -58,7 +58,7 @@ const PULLED: [&str; 7] = [
     "completed pull",
     "pulled",
 ];
-/// Log phrases that show that a build is past its base images, or that a job has succeeded. An earlier pull error in
+/// These log phrases show that a build is past its base images, or that a job has succeeded. An earlier pull error in
 /// the log then cannot be the reason why the job failed.
 const PAST_ALL_PULLS: [&str; 10] = [
     "did not complete successfully",
@@ -82,8 +82,8 @@ struct Failure {
 #[derive(Default)]
 struct Log {
     failures: Vec<Failure>,
-    /// The images in the most recent line that named any. A later error or success that names no image is attributed to
-    /// them.
+    /// The images that the log has named most recently. If a later error or success names no image, it is attributed to
+    /// these.
     current: Vec<ImageReference>,
     /// Whether the pull of `current` has neither failed nor succeeded.
     is_pulling: bool,
@@ -158,8 +158,9 @@ impl Log {
         let is_final = is_error && has_any(&lower, &FINAL_ERRORS);
         let is_unsigned = symptoms.contains(&Symptom::Status(404))
             && (line.contains("/referrers/") || images.iter().any(is_signature));
-        // Warnings are ignored, with two exceptions. A text of a single line is the message that the user asks about.
-        // And GitLab Runner prints the request id only in its warning "failed to pull image".
+        // Warnings are ignored, with two exceptions. If the text is a single line, the user is asking about that very
+        // message. GitLab Runner's warning "failed to pull image" is kept too, because only that line has the request
+        // id.
         let is_warning = is_log && !is_final && has_any(&lower, &WARNINGS) && !lower.contains("failed to pull image");
         self.read_script(&lower);
 
@@ -260,8 +261,8 @@ impl Log {
     }
 
     fn fail(&mut self, mut failure: Failure, names_content: bool) {
-        // Keeps an earlier error for the same image if only that one has a request id. CI runners repeat an error
-        // without the id, and podman goes on to try other registries.
+        // If an earlier error for the same image has a request id and this one has none, the earlier error is kept. CI
+        // runners repeat an error without the id, and podman goes on to try other registries.
         if !failure.has_id
             && self.failures.last().is_some_and(|last| last.has_id && overlap(&last.images, &failure.images))
         {

@@ -17,11 +17,11 @@ use crate::time::Timestamp;
 
 /// How long the record of a failed or slow request is kept, unless newer records need its space.
 pub const STORY_KEPT: Duration = Duration::from_hours(7 * 24);
-/// The space for the records of failed and slow requests of authenticated clients: about 12,000 records. Those of other
-/// clients get the same amount again. A search reads all records, but decodes only a few.
+/// The storage limit for the records of failed and slow requests: about 12,000 records. It applies twice: once to
+/// authenticated clients, and once to all others. A search reads all records, but decodes only a few.
 pub const STORIES_BYTES_MAX: u64 = 8 * 1024 * 1024;
-/// Longest description of one event in a request's record, in bytes. It must be bounded, because it can quote an
-/// upstream's response.
+/// The size limit in bytes for one message in the diagnostic record of a request. A limit is needed, because the
+/// message can quote an upstream's response.
 const STEP_TEXT_MAX: usize = 400;
 
 /// The account of clients without a token.
@@ -91,16 +91,17 @@ impl Cause {
     }
 }
 
-/// One event in the handling of a pull. An explanation of a pull uses the same type for predicted events.
+/// One thing that happened while a pull was handled, described for the user. When a pull is only explained and not run,
+/// this type describes what would happen.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
     /// The time since the request arrived.
     pub after: Duration,
-    /// A sentence that describes the event. It must not contain internal addresses or the names of clients.
+    /// A sentence that tells the user what happened. It must not contain internal addresses or the names of clients.
     pub text: String,
     /// What only admins may read, such as the address that refused a connection.
     pub detail: Option<String>,
-    /// The cause of the failure, if this event is one.
+    /// The cause of the failure, if this part of the request has failed.
     pub cause: Option<Cause>,
 }
 

@@ -38,7 +38,8 @@ const PROSE: [&str; 21] = [
     "was",
     "x509",
 ];
-/// The beginnings of words that look like repositories but are not: file paths, media types, platforms and Go errors.
+/// A word with one of these prefixes only looks like a repository. It is a file path, a media type, a platform or a Go
+/// error.
 const NO_REPOSITORIES: [&str; 6] = [".", "application/", "i/o", "linux/", "net/http", "windows/"];
 
 #[derive(Clone, Copy, Default)]
@@ -73,7 +74,7 @@ pub(super) fn failed_digests(line: &str) -> impl Iterator<Item = &str> {
     digests.filter(move |_| has_failed)
 }
 
-/// The images that a line certainly names. If there are none, the words of the line that may be images.
+/// Finds the images in a line. If no word is certainly an image, returns the words that may be images.
 pub(super) fn images_in(line: &str) -> Vec<ImageReference> {
     let certain = certain_images_in(line);
     if !certain.is_empty() || (!has_any(&line.to_lowercase(), &["pull", "image"]) && symptoms_in(line).is_empty()) {
@@ -129,7 +130,8 @@ fn is_before_image(word: &str) -> bool {
     BEFORE_IMAGE.iter().any(|one| one.eq_ignore_ascii_case(word))
 }
 
-/// Parses the last of three consecutive words, if its form or the two words before it show that it is an image.
+/// Takes three consecutive words, and parses the last one if it is certainly an image. That is judged by its form and
+/// by the two words before it.
 fn certain_image(words: &[Word<'_>]) -> Option<ImageReference> {
     let [first, second, Word { text, is_quoted, .. }] = *words else { return None };
     match (first.text, second.text) {

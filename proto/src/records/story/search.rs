@@ -11,7 +11,7 @@ use crate::configuration::registry::GroupId;
 use crate::limits;
 use crate::time::Timestamp;
 
-/// Most records of failed or slow requests that one search returns.
+/// One search returns at most this many records of failed or slow requests.
 pub const STORIES_FOUND_MAX: usize = 100;
 
 /// A search in the records of failed and slow requests.
@@ -87,8 +87,8 @@ impl FoundStories {
         self.stories.truncate(query.limit.min(STORIES_FOUND_MAX));
     }
 
-    /// Whether the result is full, and everything in it outranks the record of a request that ended at `at`. The caller
-    /// can then skip that record without decoding it.
+    /// Whether the caller can skip the record of a request that ended at `at`, without decoding it. That is so if the
+    /// result is full, and all its records rank higher.
     pub fn is_full_before(&self, query: &StoryQuery, has_token: bool, at: Timestamp) -> bool {
         let is_before = |last: &Story| query.order(last) < (false, query.order_of_authorized(has_token, at));
         self.stories.len() >= query.limit.min(STORIES_FOUND_MAX) && self.stories.last().is_none_or(is_before)

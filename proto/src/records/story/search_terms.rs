@@ -17,8 +17,8 @@ use crate::image::reference::{ImageReference, without_command};
 /// Most search terms of each kind (request ids, images, digests). If a text has more, the last ones are kept.
 const TERMS_MAX: usize = 4;
 
-/// Phrases that identify an error as coming from Docker Hub. If either is found, the `Display` form of the search terms
-/// contains the first.
+/// Phrases that identify an error as coming from Docker Hub. When the search terms are displayed, the first phrase
+/// stands for both.
 const DOCKER_HUB_PHRASES: [&str; 2] = ["registry-1.docker.io", "docker.com/increase-rate-limit"];
 
 /// The terms of a search for failed requests, extracted from text that a user has pasted. Their `Display` form contains
@@ -52,7 +52,8 @@ impl SearchTerms {
         let text = text.trim();
         let word = Some(text).filter(|text| !text.contains(char::is_whitespace));
         let in_command = Some(without_command(text)).filter(|_| !text.contains('\n'));
-        // A text that the `Display` implementation has produced is not a log, and needs no reduction.
+        // The text may be the `Display` output of earlier search terms. Then it is not a CI log, and need not be
+        // reduced to its last failed pull.
         let is_text_form = text.starts_with('(') && in_command.is_some();
         let reduced = if is_text_form { None } else { last_failure_in_ci_log::reduced(text) };
         let text = reduced.as_deref().unwrap_or(text);
@@ -131,8 +132,8 @@ impl SearchTerms {
         !self.images.is_empty() || !self.digests.is_empty()
     }
 
-    /// Words by which request records can be filtered before they are decoded. If the terms name a request, an image or
-    /// a digest, every matching record contains one of these words.
+    /// Words for a quick filter over request records that are still encoded. If the terms name a request, an image or a
+    /// digest, every matching record contains one of these words.
     pub fn words(&self) -> Vec<String> {
         let repositories = self.images.iter().map(|image| image.repository.to_string());
         let digests = self.digests.iter().map(Digest::to_string);
@@ -165,8 +166,8 @@ impl SearchTerms {
         self.images.iter().any(|image| image.repository.as_str() == request_id)
     }
 
-    /// Whether the recorded request certainly belongs to the pull that the user's pasted text is about. A match by
-    /// image or digest is not enough if the text names another request id, or shows no error.
+    /// Whether the recorded request is certainly part of the pull in the user's pasted text. A match by image or digest
+    /// is not enough if the text names another request id, or shows no error.
     pub fn identify(&self, story: &Story) -> bool {
         let has_error = !self.has_no_error && !self.shows_no_failure();
         let may_be_meant = has_error && self.request_ids.iter().all(|id| self.may_be_image(id));

@@ -332,7 +332,8 @@ proptest! {
         no_decoding_panics(&bytes);
     }
 
-    /// Valid commands with bytes changed, lost or duplicated reach code that random bytes never reach.
+    /// Takes valid commands and changes, drops or duplicates some bytes. Such input reaches more of the decoder than
+    /// random bytes do.
     #[test]
     fn decoding_damaged_commands_does_not_panic(
         command in command(),

@@ -82,8 +82,8 @@ fn text(value: &str) -> String {
     if value.is_empty() { "nothing".to_owned() } else { shown(value) }
 }
 
-/// Returns those settings of an upstream whose value in the file differs from the server's, and adds a line for each to
-/// `difference`. The URL and the credentials are not compared here.
+/// Compares an upstream's settings in the file with those on the server. Returns the settings that differ, and adds a
+/// line for each to `difference`. The URL and the credentials are not compared here.
 pub(super) fn settings(desired: &UpstreamSpec, current: &FullUpstream, difference: &mut ObjectDiff) -> UpstreamSpec {
     let [all_desired, all_current] = [json!(desired), json!(current)];
     let mut changed = Map::new();

@@ -15,8 +15,8 @@ use super::server_state::ServerState;
 use super::steps::{Action, Plan, Step};
 use crate::find::Named as _;
 
-/// The IDs that the server assigned to objects. Steps that create an object add its ID. New registries and upstreams
-/// are keyed by their index in the file.
+/// The IDs that the server assigned to objects. When a step creates an object, the new ID is added here. New registries
+/// and upstreams are keyed by their index in the file.
 struct Numbers {
     registries: HashMap<usize, u64>,
     upstreams: HashMap<usize, u64>,
@@ -121,8 +121,8 @@ async fn set_further_fields(
     Ok(())
 }
 
-/// Deletes an object. A 404 counts as success, because deleting a registry also deletes the upstreams that only this
-/// registry uses.
+/// Deletes an object. A 404 counts as success, because an upstream may already be gone: when a registry is deleted, the
+/// server also deletes its unshared upstreams.
 async fn delete(api: &Api, action: &str, request: Request<()>) -> Result<(), ApiError> {
     match api.call(action, request).await {
         Err(error) if !error.is_not_found() => Err(error),

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use crate::error::InputError;
 use crate::password::{PasswordError, PasswordFlags};
 
-/// The group (tenant) that owns a `[[registry]]` or `[[upstream]]` whose table has no `group` key.
+/// The default group (tenant). It owns a `[[registry]]` or `[[upstream]]` if the table has no `group` key.
 const GROUP: &str = "default";
 
 #[derive(Debug, Deserialize)]
@@ -61,8 +61,8 @@ pub(super) struct UpstreamName {
     pub(super) name: String,
 }
 
-/// The registries and upstreams that the file declares. A setting that the file omits keeps its value on the server, or
-/// takes the server's default when the object is created.
+/// The registries and upstreams that the file declares. If the file omits a setting, an existing object keeps its
+/// value, and a new object gets the server's default.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Desired {
     pub(super) registries: Vec<Registry>,

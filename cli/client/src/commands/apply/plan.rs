@@ -1,7 +1,7 @@
 //! Computes the steps that make the server's registries and upstreams match the file of `roadstead apply`.
 //!
-//! Steps that add come before steps that remove. Deleting a registry also deletes the upstreams that only this registry
-//! uses, so an upstream that moves to another registry must be added there first.
+//! Additions come before removals, because deleting a registry also deletes its unshared upstreams. To move an upstream
+//! to another registry, the plan must therefore add it there first.
 
 use roadstead_api::{AuthMethod, FullRegistryFields, FullUpstream, RegistryFields};
 use roadstead_cli_common::text_forms::shown;
@@ -18,7 +18,7 @@ use crate::find::Named as _;
 /// Changes that the plan may contain besides creating and updating.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Permission {
-    /// Delete the registries and upstreams that the file does not declare, but only in groups that the file mentions.
+    /// Delete the registries and upstreams that are missing from the file. This affects only the groups in the file.
     pub(crate) prune: bool,
     /// Send the password of every upstream that has one in the file, even if nothing else about the upstream changes.
     pub(crate) rotate_passwords: bool,
@@ -309,9 +309,9 @@ impl Planner<'_> {
 
     /// Plans the steps that make a registry's list of upstreams match the list in the file.
     ///
-    /// The list may contain a new upstream of another group, which exists only once a registry of that group has been
-    /// processed. In that case, the step that adds it to this registry is appended to `later`, and so are this
-    /// registry's removals and moves.
+    /// The list may contain a new upstream of another group. That upstream exists only once a registry of its own group
+    /// has been processed. In that case, adding it to this registry is postponed: the step is appended to `later`, and
+    /// so are this registry's removals and moves.
     fn order(&self, index: usize, created: &mut Vec<usize>, later: &mut Vec<Step>) -> Result<Vec<Step>, PlanError> {
         let registry = &self.desired.registries[index];
         let Some(names) = &registry.upstreams else { return Ok(Vec::new()) };
@@ -384,7 +384,7 @@ impl Planner<'_> {
         Ok(Step { action: Action::Link { registry: target, upstream, open_shared_upstreams }, lines })
     }
 
-    /// Finds an upstream on the server that `desired` would duplicate: it has the same group and URL, and no
+    /// Finds an existing duplicate of `desired` on the server: an upstream with the same group, the same URL and no
     /// credentials. Upstreams that the file declares are not considered.
     fn undeclared_duplicate(&self, desired: &file::Upstream) -> Option<&FullUpstream> {
         let group = self.actual.group(&desired.group)?;

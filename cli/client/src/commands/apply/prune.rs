@@ -26,8 +26,9 @@ pub(super) fn prune(desired: &Desired, actual: &ServerState) -> Vec<Step> {
             current
                 .is_some_and(|current| current.registry_upstreams.iter().any(|link| link.upstream_id == upstream.id()))
         });
-        // An upstream is also kept if it is shared with a registry whose group this file does not mention. That group
-        // does not own the upstream, so it cannot prevent the deletion by declaring the upstream in its own file.
+        // An upstream is also kept if a registry of another group uses it, and this file does not mention that group.
+        // That group does not own the upstream, so it cannot prevent the deletion by declaring the upstream in its own
+        // file.
         let is_used_elsewhere = upstream.registry_upstreams.iter().any(|position| {
             let registry = actual.registries.iter().find(|registry| registry.id() == position.registry_id);
             registry.is_none_or(|registry| !named(registry.group()))

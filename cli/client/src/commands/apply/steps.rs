@@ -31,7 +31,7 @@ pub(super) enum Action {
         index: usize,
     },
     /// Updates a registry with up to two requests. `fields` goes to the GitLab-compatible API (`/api/v4`), and
-    /// `further` has the settings that only `/api/v1` knows. A request without any field is skipped.
+    /// `further` goes to Roadstead's own API (`/api/v1`). A request without any field is skipped.
     UpdateRegistry {
         id: u64,
         fields: RegistryFields,

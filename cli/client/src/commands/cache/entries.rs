@@ -90,8 +90,8 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result<CommandOutput, C
             let mut entries = Vec::new();
             for number in 1.. {
                 let page = match api.page(number, &action, v4::LIST_CACHE_ENTRIES.id(one.id()).fields(query)).await {
-                    // The server answers 404 for the cache of an upstream that another group owns. Such an upstream is
-                    // skipped, unless the user asked for it on the command line.
+                    // The server answers 404 for the cache of another group's upstream. Such an upstream is skipped,
+                    // unless the user asked for it on the command line.
                     Err(error) if error.is_not_found() && upstream.is_none() => break,
                     page => page?,
                 };

@@ -46,8 +46,8 @@ fn deleted(garbage: &Garbage) -> String {
     format!("Deleted {} objects that nothing referred to ({bytes}).\n{waiting}", garbage.unknown_objects)
 }
 
-/// Checks how the progress stream of a long operation ended. A stream that ends incomplete and without an error means
-/// that the server has stopped.
+/// Checks how the progress stream of a long operation ended. If the stream ends early and without an error, the server
+/// has stopped.
 fn finished(work: &'static str, is_complete: bool, error: Option<&str>) -> Result<(), ClientError> {
     match error {
         Some(error) => Err(ClientError::Interrupted(work, cell(error))),

@@ -1,5 +1,5 @@
-//! Checks of `roadstead doctor` about public registry hosts such as `docker.io`. If clients ask the mirror for a host,
-//! or an image pattern names one, an upstream should serve that host.
+//! The checks that `roadstead doctor` makes for public registry hosts such as `docker.io`. A host needs an upstream if
+//! clients ask this mirror for its images, or if an image pattern names it.
 
 use roadstead_api::{AuditQuery, FullRegistry, FullUpstream, RecordBody, Time, UNKNOWN_NAMESPACE, WITHOUT_PATH, v1};
 use roadstead_cli_common::api::{Api, ApiError};
@@ -24,7 +24,7 @@ use crate::runtimes::HUB;
 /// Maximum number of refused requests to read from the audit log, newest first.
 const REFUSALS_READ: usize = 100;
 
-/// The upstreams of a registry, in no order. Empty if they cannot be read, which another check reports.
+/// The upstreams of a registry, in no particular order. Empty if they cannot be read; another check reports that error.
 pub(super) async fn upstreams(api: &Api, registry: &FullRegistry) -> Vec<UpstreamSettings> {
     let all = names::all::<FullUpstream>(api).await;
     let is_linked =
@@ -58,8 +58,9 @@ pub(super) async fn refused_mirror_requests(api: &Api, registry: &FullRegistry, 
     for record in &records {
         let RecordBody::Pull(pull) = &record.body else { continue };
         let Some(cause) = pull.error.as_ref().and_then(|error| error.strip_prefix(UNKNOWN_NAMESPACE)) else { continue };
-        // The record counts only if a valid host follows the expected start of the error text. Other errors begin with
-        // the name of an upstream, and a user could choose a name that imitates that start.
+        // The audit record counts only if its error text has the expected prefix, followed by a valid host. The prefix
+        // alone is not enough: other errors begin with the name of an upstream, and a user could choose a name that
+        // imitates it.
         let Ok(name) = cause.trim_end_matches(WITHOUT_PATH).parse::<Namespace>() else { continue };
         if known.iter().any(|known| known == name.as_str()) || implies_hub && cause == HUB {
             continue;
@@ -101,8 +102,8 @@ pub(super) fn patterns(upstreams: &[UpstreamSettings]) -> Vec<Check> {
     upstreams.iter().filter(|upstream| !upstream.is_docker_hub()).filter_map(warning).collect()
 }
 
-/// Converts the image name of `--pull` to the form that is appended to the virtual registry's path prefix. The returned
-/// flag is true if the name has no host other than Docker Hub's, so that it may be an image of Docker Hub.
+/// Converts the image name of `--pull` to the path that follows the virtual registry's prefix. The returned flag is
+/// true if the image may come from Docker Hub: its name has either no host or Docker Hub's host.
 pub(super) fn pulled(
     name: &str,
     address: &Address,

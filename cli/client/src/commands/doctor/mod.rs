@@ -54,7 +54,7 @@ const DAYS_LEFT_MIN: i64 = 14;
 /// Maximum number of expiring certificates and tokens that `doctor` reports.
 const EXPIRIES_MAX: usize = 100;
 
-/// Environment variable with which tests name a directory to read instead of `/etc`.
+/// Tests set this environment variable to make `doctor` read another directory instead of `/etc`.
 const ETC_VARIABLE: &str = "ROADSTEAD_DOCTOR_ETC";
 
 fn this_machine(variable: &impl Fn(&str) -> Option<OsString>) -> Machine {
@@ -212,8 +212,8 @@ async fn server(api: &Api, name: Option<&str>) -> (Vec<Check>, Option<Received<F
     }
 }
 
-/// Checks that the metadata has a recent backup. In a cluster with several regions, only the region of the server
-/// process that answers is checked.
+/// Checks that the metadata has a recent backup. In a cluster with several regions, this covers only the region of the
+/// responding server.
 async fn backups(api: &Api) -> Check {
     let region = match api.call("check the backups", v1::SHOW_CLUSTER).await {
         Ok(cluster) => cluster.into_value().regions.into_iter().next().unwrap_or_default(),
@@ -252,7 +252,7 @@ async fn expiries(api: &Api, names: &Names) -> Vec<Check> {
     all.iter().filter(|expiry| expiry.days_left < EXPIRY_WARNING_DAYS).map(check).collect()
 }
 
-/// Reports the failing upstreams of `registry`, or all that the caller can see if `of_all` is set.
+/// Reports the failing upstreams of `registry`. With `of_all`, reports every failing upstream that the caller can see.
 ///
 /// Also warns of dependency confusion: a private upstream is tried before a public one, and has no `owns` patterns to
 /// reserve its image names, so a pull can fall through to a public image. This does not fail the check, because it may
@@ -290,8 +290,8 @@ struct MirrorCheck {
     /// requests for Docker Hub are then sent to that upstream, provided that the client's mirror URL includes the
     /// registry's path prefix.
     implies_hub: bool,
-    /// Whether this registry is the server's default (the `mirror_registry` setting). The default serves the requests
-    /// whose path names no virtual registry.
+    /// Whether this registry is the server's default (the `mirror_registry` setting). The default registry serves a
+    /// request if the URL path has no registry prefix.
     is_default: bool,
     needs_token: bool,
 }

@@ -75,8 +75,8 @@ async fn delete_image(
         return delete_entries(api, &action, vec![name.to_owned()], deleted).await;
     }
     let image = names.parse(name).ok_or_else(|| ClientError::NoImage(name.to_owned()))?;
-    // The name is resolved in all registries before anything is deleted. Registries share upstreams, so a deletion for
-    // one registry could change what the name resolves to in the next.
+    // The image name is resolved in all registries before anything is deleted. Registries share upstreams, so a
+    // deletion in one registry could change the result of the lookup in the next.
     let mut places = BTreeSet::new();
     let named = [selected, image.registry.map(|id| id.0)];
     for registry in names.registries.iter().filter(|registry| named.iter().flatten().all(|id| *id == registry.id())) {
@@ -117,8 +117,8 @@ async fn entries(
         rest.is_some_and(|rest| rest.starts_with("/manifests/") || rest.starts_with("/blobs/"))
     };
     let mut ids = Vec::new();
-    // Two queries are needed, because the server lists "reserved" tags separately. These are tags that are no longer
-    // cached, but are remembered so that they are not pulled from a later upstream.
+    // Two queries are needed, because the server lists "reserved" tags separately. A reserved tag is no longer cached,
+    // but the server remembers its upstream, so that a lower-priority upstream cannot supply the tag instead.
     for reserved in [false, true] {
         let query = CacheEntryQuery { search: Some(format!("/{repository}/")), reserved: Some(reserved) };
         let found = match api.list(action, v4::LIST_CACHE_ENTRIES.id(upstream.0).fields(&query)).await {

@@ -83,9 +83,9 @@ pub(super) async fn list(
     Ok(CommandOutput::new(text, json!(images)).and(more).and(&shared).and(if is_complete { "" } else { INCOMPLETE }))
 }
 
-/// Renders a table of the images that the caller's group has pulled through upstreams that other groups own. The table
-/// is built from the group's own pull statistics. The cache of a shared upstream cannot be listed, because it would
-/// reveal what other groups pull.
+/// Renders a table of the images that the caller's group has pulled through other groups' upstreams. The table is built
+/// from the group's own pull statistics. The cache of a shared upstream cannot be listed, because it would reveal what
+/// other groups pull.
 async fn pulled_through_others(api: &Api, search: Option<String>, limit: usize) -> Result<String, ClientError> {
     let shared = of_other_groups(api).await?;
     if shared.is_empty() {

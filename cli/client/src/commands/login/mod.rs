@@ -115,8 +115,8 @@ impl UserFiles {
     }
 }
 
-/// Returns docker's configuration with the credential helper for `host` added or removed. Also removes the credentials
-/// that an earlier `docker login` stored for the host. `None` if the JSON is not a valid docker configuration.
+/// Returns docker's configuration with the credential helper for `host` added or removed. Also removes the host's
+/// credentials from any earlier `docker login`. `None` if the JSON is not a valid docker configuration.
 fn with_helper(mut configuration: Value, host: &str, helper: Option<&str>) -> Option<Value> {
     let settings = configuration.as_object_mut()?;
     if let Some(tokens) = settings.get_mut("auths").and_then(Value::as_object_mut) {

@@ -73,8 +73,8 @@ pub(super) async fn run(
     if let Some(conflict) = conflict.as_ref().filter(|conflict| conflict.is_never_asked) {
         return Err(ClientError::NeverAsked(advice(api, conflict).await?));
     }
-    // `conflict` is an existing upstream for the same host. The note that names it is built lazily, after the new
-    // upstream is created, because its name may then be ambiguous and need its group as a prefix.
+    // `conflict` is an existing upstream for the same host. The note about it is built only after the new upstream is
+    // created, because the two may share a name. The note then has to prefix the name with the group.
     let note = async || match &conflict {
         Some(conflict) => advice(api, conflict).await.map(|advice| format!("\nThe upstream {advice}.\n")),
         None => Ok(String::new()),

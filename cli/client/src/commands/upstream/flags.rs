@@ -93,7 +93,8 @@ impl FromArgMatches for Settings {
 }
 
 impl Settings {
-    /// Converts the flags to the body of an API request. Reads the files that flags such as `--upstream-ca` name.
+    /// Converts the flags to the body of an API request. If a flag such as `--upstream-ca` names a file, reads that
+    /// file.
     pub(super) fn fields(
         mut self,
         name: Option<String>,

@@ -1,5 +1,5 @@
-//! The handlers for claim rules, which decide which ID tokens of a provider are accepted, and with which group and
-//! role.
+//! The handlers for claim rules. Such a rule accepts a provider's ID tokens if they have certain claims, and assigns
+//! them a group and a role.
 
 use roadstead_api::{ClaimRule, ClaimRuleSpec, v1};
 use roadstead_proto::configuration::Configuration;
@@ -13,8 +13,8 @@ use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
 
-/// The maximum number of rules that match the ID token claims of one provider. Each rule is tried when a CI job signs
-/// in.
+/// The maximum number of claim rules per identity provider. When a CI job signs in, each rule is matched against its ID
+/// token.
 const CLAIM_RULES_PER_PROVIDER: usize = 200;
 
 pub(super) fn routes() -> Vec<Route> {

@@ -21,8 +21,8 @@ async fn list(call: AccessCall) -> Result<Reply, ApiError> {
     let caller = &call.caller;
     let is_visible = |expiring: &Expiring| match expiring {
         _ if caller.role == Role::Admin => true,
-        // Of the certificate files, every caller may see the server's, because clients receive that certificate anyway.
-        // Only admins see the rest, as their names can contain the hosts of other groups' upstreams.
+        // Every caller may see the server's own certificate, because clients receive it anyway. Only admins see the
+        // other certificate files, because their names can contain the hosts of other groups' upstreams.
         Expiring::File(name) => name == "server",
         Expiring::UpstreamCa { group, .. } => caller.can_see(*group),
         Expiring::Token { name, group, .. } => {

@@ -81,10 +81,10 @@ async fn nodes(call: &DiagnosisCall) -> Vec<ClusterNode> {
     merged(client.probe_nodes(usage_query(call.common.region.clone())).await)
 }
 
-/// The members of the raft group, followed by the configured node addresses that belong to no member.
+/// Lists the members of the raft group first. Then lists each configured node address that does not belong to a member.
 fn merged(NodeProbes { mut configured, group }: NodeProbes) -> Vec<ClusterNode> {
-    // This gateway may know a member by another address than the raft group does. A configured address that does not
-    // answer may then belong to a member that is down, and must not be listed as an additional node.
+    // This gateway and the raft group may know a member by different addresses. If a configured address does not
+    // answer, it may therefore belong to a member that is down. It must not be listed as an additional node.
     let may_be_member = group.iter().any(|status| is_silent(status) && !configured.contains_key(&status.address));
     let newest = group.iter().filter_map(|status| status.applied).max().unwrap_or_default();
     let mut nodes: Vec<ClusterNode> =

@@ -1,5 +1,5 @@
-//! Summarises the recorded steps of a failed or slow pull as a few stages, such as access, routing and fetch. Each
-//! stage has a result and its reasons. Does no I/O.
+//! Summarises the recorded steps of a failed or slow pull. The steps are grouped by topic, such as access, routing or
+//! fetch. Each group is called a stage, and has a result and its reasons. Does no I/O.
 
 use roadstead_api::Stage;
 use roadstead_base::telemetry::steps::{self, Topic};
@@ -7,8 +7,8 @@ use roadstead_proto::records::story::{Step, Story};
 use roadstead_proto::text::sentence;
 use roadstead_proto::time::millis;
 
-/// Summarises the record of a failed or slow pull (`story`) as one stage per topic, in chronological order. Details
-/// that the API's caller may not read must already be removed from `story`.
+/// Summarises the record of a failed or slow pull (`story`). Returns one summary (`Stage`) per topic, such as access or
+/// routing, in chronological order. `story` must contain only details that the API's caller may read.
 pub(super) fn outline(story: &Story) -> Vec<Stage> {
     let about = |topic| story.steps.iter().filter(|step| steps::topic(step) == topic).collect::<Vec<_>>();
     let topics = [Topic::Access, Topic::Routing, Topic::Cache, Topic::Fetch, Topic::Response];
@@ -28,8 +28,8 @@ fn access(story: &Story) -> Stage {
     Stage { after_ms: 0, fact, reasons: vec![reason.to_owned()], cause: None }
 }
 
-/// Picks the step that best sums up one topic of a recorded pull. A step whose text is the summary of the whole pull is
-/// preferred. Otherwise it is the last step for `Topic::Fetch`, and the first step for any other topic.
+/// Picks the step that best sums up one topic of a recorded pull. A step is preferred if its text equals the summary of
+/// the whole pull. Otherwise the result is the last step for `Topic::Fetch`, and the first step for any other topic.
 fn result<'a>(story: &Story, topic: Topic, all: &[&'a Step]) -> Option<&'a Step> {
     let usual = if topic == Topic::Fetch { all.last() } else { all.first() };
     all.iter().rfind(|step| step.text == story.summary).or(usual).copied()

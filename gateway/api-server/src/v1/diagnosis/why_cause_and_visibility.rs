@@ -28,7 +28,7 @@ use crate::reply::Reply;
 use crate::router::{AnonymousCall, Route};
 
 const STORIES_DEFAULT: usize = 20;
-/// The pause before each search of the recorded pull failures by an anonymous caller. Such searches also run one at a
+/// How long an anonymous caller waits before each search of the recorded pull failures. Such searches also run one at a
 /// time, because each reads all records.
 const ANONYMOUS_SEARCH_PAUSE: Duration = Duration::from_millis(200);
 const WENT_ON: &str = " The client printed another error: after a mirror fails, it goes on to the next registry and reports only that one.";
@@ -88,9 +88,9 @@ async fn why_without_token(call: AnonymousCall, query: WhyQuery) -> Result<Reply
     Reply::json(&find_cause(query, None, |query| search_anonymous(&call, query)).await)
 }
 
-/// Looks for a recorded pull failure that matches the error text that a user has supplied. If no recent one matches,
-/// any recent failure of the same image is looked for: a client whose mirror fails tries the next registry, and prints
-/// only that registry's error.
+/// A user supplies an error text, and this finds the matching record of a failed pull. If no recent record matches, it
+/// looks for any recent failure of the same image. The texts can differ: when a mirror fails, the client tries the next
+/// registry and prints only that registry's error.
 async fn find_cause<F: Future<Output = (FoundStories, bool)>>(
     query: StoryQuery,
     caller: Option<&AuthenticatedPrincipal>,
@@ -183,9 +183,9 @@ fn summary_at_client(cause: Cause) -> &'static str {
     }
 }
 
-/// Returns a hint if a failed pull probably had a typing error in the path prefix that selects the virtual registry.
-/// The gateway reads an unknown prefix as part of the repository name. A first segment that is followed by `library` or
-/// by a host name was probably meant as a prefix.
+/// A path prefix selects the virtual registry. This returns a hint if that prefix was probably mistyped in a failed
+/// pull. The gateway reads an unknown prefix as part of the repository name. The first segment was probably meant as a
+/// prefix if `library` or a host name follows it.
 fn unknown_prefix(story: &story::Story) -> Option<String> {
     let (first, rest) = story.repository.as_ref()?.as_str().split_once('/')?;
     let (second, _) = rest.split_once('/')?;

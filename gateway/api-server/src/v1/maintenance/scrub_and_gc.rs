@@ -1,5 +1,5 @@
-//! Work on the object store that an admin starts: garbage collection, a scrub (verification of all objects), and taking
-//! over a store that belongs to another cluster.
+//! The handlers for an admin's maintenance of the object store: garbage collection, a scrub (verification of all
+//! objects), and taking over another cluster's store.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use crate::progress::{self, Progress};
 use crate::reply::Reply;
 use crate::router::Route;
 
-/// A garbage collection that an admin requests deletes unreferenced objects that are at least this old. The periodic
-/// garbage collection has its own minimum age, which is normally higher.
+/// When an admin requests a garbage collection, unreferenced objects are deleted if they are at least this old. The
+/// periodic garbage collection has its own minimum age, which is normally higher.
 const REQUESTED_AGE: Duration = Duration::from_hours(1);
 /// The read rate of a scrub (the verification of all stored objects), in bytes per second.
 const SCRUB_RATE: u64 = 200_000_000;

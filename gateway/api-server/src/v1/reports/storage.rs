@@ -79,8 +79,8 @@ struct Count {
     objects: u64,
     bytes: u64,
     shared_bytes: u64,
-    /// Whether the time comes from a manifest, and the time of the last use. The use of layers counts only if no
-    /// manifest is stored, because other images may share the layers.
+    /// The second field is the time of the last use. The first is true if that time comes from a manifest. The use of
+    /// layers counts only if no manifest is stored, because other images may share the layers.
     last_used: (bool, Timestamp),
 }
 
@@ -88,8 +88,7 @@ struct Counts {
     grouping: StorageGrouping,
     /// The upstreams that are counted, with their group and the registries that they belong to.
     upstreams: HashMap<UpstreamId, (GroupId, Vec<RegistryId>)>,
-    /// Whether the report may show an object as shared if only other groups share it. True only for admins, because
-    /// this reveals what other groups use.
+    /// Whether the report may reveal that other groups also use an object. True only for admins.
     knows_others: bool,
     users: HashMap<User, Count>,
 }

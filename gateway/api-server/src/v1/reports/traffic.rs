@@ -112,8 +112,8 @@ async fn refusals(call: ReportCall, filter: TrafficFilter) -> Result<Reply, ApiE
     Reply::json(&Refusals { span, rules })
 }
 
-/// Builds the statistics query for traffic totals by registry and upstream. It is limited to what `filter` selects and
-/// the caller may see.
+/// Builds the statistics query for traffic totals by registry and upstream. The query applies `filter`, and covers only
+/// data that the caller may see.
 async fn select(
     call: &ReportCall,
     configuration: &Configuration,

@@ -102,8 +102,8 @@ fn pull_limits(call: &SettingsCall) -> HashMap<UpstreamId, PullLimit> {
     limits.collect()
 }
 
-/// The upstream's current failure, if any. A failure counts only if it occurred for a group that uses the upstream and
-/// that the caller may see.
+/// The upstream's current failure, if any. Failures are recorded per group. A group's failure counts only if that group
+/// uses the upstream and is visible to the caller.
 pub(crate) fn failure(
     call: &Call,
     configuration: &Configuration,
@@ -134,7 +134,7 @@ async fn update(call: SettingsCall, fields: UpstreamSpec) -> Result<Reply, ApiEr
     reply(&call, &configuration, &upstream)
 }
 
-/// Creates the upstream with its rules, so that it never serves an image that they deny.
+/// Creates the upstream and its rules in one step, so that it never serves an image before the rules apply.
 async fn create(call: SettingsCall, fields: UpstreamSpec) -> Result<Reply, ApiError> {
     let (upstream, configuration) = create_upstream(&call, fields).await?;
     reply(&call, &configuration, &upstream)

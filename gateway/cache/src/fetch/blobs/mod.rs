@@ -38,7 +38,8 @@ use roadstead_upstream::error::UpstreamAnswer;
 use roadstead_upstream::requests::blob_requests::{POSSIBLE_MANIFEST_MAX_BYTES, probe};
 use roadstead_upstream::requests::deadline::Deadline;
 
-/// The maximum number of downloads that one request joins or starts, if the download that it has joined fails.
+/// If a request has joined a download and that fails, the request joins or starts another one. This is the maximum
+/// number of downloads per request.
 const JOIN_ATTEMPTS: usize = 3;
 
 /// Finds and opens the blobs of all registries.
@@ -231,8 +232,8 @@ impl Blobs {
             }
             let deadline = Deadline::of_one(permit.requester(), self.timeouts.answer);
             let answer = match probe(&self.client, view, repository, digest, target.size, &deadline).await {
-                // A small blob that no manifest lists may really be a manifest, and manifests must not be served as
-                // blobs. That can only be seen from the content, so the blob is downloaded.
+                // If no manifest refers to a small blob, the blob may itself be a manifest. Manifests must not be
+                // served as blobs. That can only be seen from the content, so the blob is downloaded.
                 UpstreamAnswer::Here(size)
                     if size.is_none_or(|size| target.size.is_none() && size <= POSSIBLE_MANIFEST_MAX_BYTES) =>
                 {

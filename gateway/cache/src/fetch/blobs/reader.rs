@@ -49,8 +49,8 @@ impl BlobReader {
         }
     }
 
-    /// Wraps the byte stream of a stored object, so that damage found while reading marks the object as unreadable.
-    /// `read` keeps the object from being deleted until the stream is dropped.
+    /// Wraps the byte stream of a stored object, and marks the object as unreadable if the stream finds damage. `read`
+    /// keeps the object from being deleted until the stream is dropped.
     fn watched(&self, object: ObjectKey, bytes: BlobStream, read: Arc<StoredRead>) -> BlobBytes {
         let metadata = Arc::clone(&self.metadata);
         let watched = bytes.map(move |item| {

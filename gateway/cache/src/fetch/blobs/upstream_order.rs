@@ -32,9 +32,9 @@ impl<'a> BlobCandidates<'a> {
         self.looked_up.known.iter().find(|(view, _)| !self.is_manifest(view))
     }
 
-    /// The upstreams to ask for the blob, in order. An upstream comes first if the blob can be copied for it from
-    /// another region, because that needs no upstream request. Upstreams whose download has just failed come last, so
-    /// that the client's retry goes to another upstream.
+    /// The upstreams to ask for the blob, in order. An upstream comes first if another region has cached the blob from
+    /// it, because copying needs no upstream request. Upstreams whose download has just failed come last, so that the
+    /// client's retry goes to another upstream.
     pub(super) fn in_order(&self) -> Vec<Arc<UpstreamView>> {
         let Self { metadata, permit, digest, looked_up, .. } = *self;
         let mut views = metadata.likely_first(permit.registry(), permit.repository(), digest, looked_up);
@@ -65,8 +65,8 @@ impl<'a> BlobCandidates<'a> {
         self.looked_up.access(view).is_some() && self.regions.may_have(&self.looked_up.elsewhere.copies)
     }
 
-    /// Whether the digest is a manifest at this upstream. The descriptor in a parent manifest decides; without a
-    /// descriptor, the way in which the content was fetched decides.
+    /// Whether the digest is a manifest at this upstream. This is taken from the descriptor in a parent manifest.
+    /// Without a descriptor, it depends on whether the content was fetched as a manifest.
     fn is_manifest(&self, view: &UpstreamView) -> bool {
         let Self { metadata, permit, digest, looked_up, .. } = *self;
         let named = metadata.descriptor(view, permit.repository(), digest).map(|child| child.kind);

@@ -24,9 +24,8 @@ use crate::metadata_cache::{AccessibleContent, MetadataCache};
 /// How long to wait for another gateway's lease to end before it is checked again.
 const HOLDER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long to wait for an unreachable gateway that holds the download lease, before this gateway downloads the blob
-/// too. It is longer than the time after which a crashed gateway loses its leases, so only a network partition causes a
-/// second download.
+/// If the gateway with the download lease is unreachable for this long, this gateway downloads the blob too. A crashed
+/// gateway loses its leases sooner, so only a network partition causes a second download.
 const PEER_UNREACHABLE_MAX: Duration = Duration::from_secs(6);
 
 pub struct LeaseAcquirer {
@@ -131,8 +130,8 @@ impl LeaseAcquirer {
             return None;
         }
         match lost.filter(|lost| lost.token == holder.token).map(|lost| lost.at) {
-            // The gateway that holds the download lease still reaches the metadata store, but this gateway cannot reach
-            // it. The network between the two is partitioned, so this gateway downloads the blob too.
+            // Another gateway holds the download lease and still renews it, but cannot be reached from here. The
+            // network between the two is partitioned, so this gateway downloads the blob too.
             Some(lost_at) if lost_at.elapsed() >= PEER_UNREACHABLE_MAX => {
                 warn!(digest = %download.digest(), address = holder.address, "the gateway that leads a download cannot be reached: downloading beside it");
                 Some(State::Lead(Coordination::Uncoordinated))

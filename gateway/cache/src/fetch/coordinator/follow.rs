@@ -150,18 +150,18 @@ impl Follower {
                     download.enter(DownloadState::NotHere(not_here));
                     break;
                 }
-                // The other gateway has given up, or its "not found" applies to a different repository. This gateway
-                // then tries to download the blob itself.
+                // The gateway that was downloading the blob has given up, or its "not found" applies to a different
+                // repository. This gateway then tries to download the blob itself.
                 FollowEvent::NotHere(..) | FollowEvent::Gone => return Err(FollowError::HandedOver),
-                // The failure may be due to the other gateway's network, so this gateway tries to download the blob
-                // itself.
+                // The download has failed on another gateway. The cause may be that gateway's network, so this gateway
+                // tries to download the blob itself.
                 FollowEvent::Failed(fault)
                     if fault.may_be_local() && changes.allows_another(writer.received_bytes()) =>
                 {
                     return Err(FollowError::HandedOver);
                 }
-                // An error response or wrong bytes would be the same for this gateway, so the upstream is not asked
-                // again.
+                // Another gateway got an error response or wrong bytes from the upstream. This gateway would get the
+                // same, so it does not ask the upstream again.
                 FollowEvent::Failed(fault) => {
                     return Ok(State::failed(download, upstream_fault(&target.view, fault)));
                 }

@@ -107,8 +107,8 @@ impl Interruption {
 /// rest from that gateway.
 async fn hand_over(download: &Download, coordination: Coordination) -> State {
     info!(digest = %download.digest(), "handing a download over to another gateway");
-    // The download lease is released before the gateways that stream this download are told to stop, so that one of
-    // them can acquire it.
+    // Other gateways are streaming this download. The download lease is released before they are told to stop, so that
+    // one of them can acquire it.
     let released = if let Coordination::Leased(lease) = coordination { Some(lease.release()) } else { None };
     download.set_followable(Followable::No);
     if !download.spool().is_read() {

@@ -59,8 +59,8 @@ pub struct Leader {
     pub draining: CancellationToken,
 }
 
-/// The context for one period in which this gateway downloads a blob from the upstream. There can be several such
-/// periods, because a download can move to another gateway and back.
+/// The context of one attempt by this gateway to download a blob from the upstream. There can be several attempts,
+/// because a download can move to another gateway and back.
 #[derive(Clone, Copy)]
 struct Turn<'a> {
     download: &'a Download,
@@ -116,7 +116,8 @@ impl Leader {
         let unrecorded = self.metrics.unrecorded.begin();
         let running = self.metrics.downloads_running.begin();
 
-        // Download the missing bytes. None are missing if another gateway has sent the whole blob and did not store it.
+        // Download the missing bytes. This is skipped if another gateway has already sent the whole blob without
+        // storing it.
         let turn = Turn { download, lease: coordination.lease(), changes };
         let downloaded =
             if writer.is_verified() { Ok(false) } else { self.download(turn, writer, &mut destination).await };

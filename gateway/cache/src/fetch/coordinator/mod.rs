@@ -1,7 +1,8 @@
 //! Decides where the bytes of a download come from: the upstream, the gateway that holds the lease, or the object
 //! store.
 //!
-//! Each download has one task, which belongs to no client. It moves through the states of `State`:
+//! Each download has one task, which belongs to no client. It moves through the states of `State`. In the diagram, each
+//! arrow is a change of state, labelled with its cause:
 //!
 //! ```text
 //!                ┌─ granted, or the metadata takes no writes ─► Lead ──────────┐

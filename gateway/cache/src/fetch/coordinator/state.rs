@@ -39,7 +39,8 @@ impl State {
     }
 }
 
-/// A gateway that holds the download lease for a blob, but from which the blob could not be streamed.
+/// Another gateway holds the download lease for a blob, but streaming the blob from it has failed. This describes that
+/// gateway.
 #[derive(Clone, Copy)]
 pub(crate) struct LostHolder {
     /// The number that identifies the other gateway's download lease.
@@ -62,7 +63,7 @@ pub(crate) enum Coordination {
 }
 
 impl Coordination {
-    /// The object that the bytes of `download` are stored as. `None` if they are not stored.
+    /// The key under which the bytes of `download` are stored. `None` if they are not stored.
     pub(super) fn object(&self, download: &Download) -> Option<ObjectKey> {
         let token = match self {
             Self::Leased(lease) => lease.token,

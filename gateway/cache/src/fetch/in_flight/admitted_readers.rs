@@ -1,4 +1,4 @@
-//! Tracks which repositories may read a running blob download that was started for a different repository.
+//! A blob download is started for one repository. This module tracks which other repositories may read it too.
 
 use std::collections::HashMap;
 
@@ -8,7 +8,7 @@ use roadstead_proto::image::name::RepositoryName;
 
 use crate::fetch::blob_target::BlobTarget;
 
-/// The repositories that may read a running blob download that was started for a different repository.
+/// A blob download is started for one repository. These are the other repositories that may read it too.
 #[derive(Debug, Default)]
 pub(super) struct AdmittedReaders {
     by_repository: HashMap<(UpstreamId, RepositoryName), AdmittedReader>,

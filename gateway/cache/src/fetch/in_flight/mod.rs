@@ -1,5 +1,6 @@
 //! One running download of a blob, which any number of clients read. The bytes are buffered in a *spool* (memory, then
-//! files). Which gateway of the cluster downloads the blob is decided in the `coordinator` module.
+//! files). Which gateway of the cluster downloads the blob is decided in the `coordinator` module. The arrows show
+//! where the bytes flow:
 //!
 //! ```text
 //!   upstream ──► verifying writer ──► spool ──► readers (each at its own pace, up to the held-back end)
@@ -89,9 +90,8 @@ pub(super) struct Download {
     progress: watch::Sender<DownloadProgress>,
     followable: watch::Sender<Followable>,
     storage_result: watch::Sender<StorageResult>,
-    /// The metadata revision at which the upstream was first asked for the blob, by this gateway or by a gateway that
-    /// relayed the bytes. `u64::MAX` until then. If the cache is cleared at a later revision, the download is not
-    /// recorded.
+    /// The metadata revision at which the upstream was first asked for the blob, by this gateway or by the one relaying
+    /// the bytes. `u64::MAX` until then. If the cache is cleared at a later revision, the download is not recorded.
     began: AtomicU64,
     /// Identifies the stored copy of the blob that this download replaces, if that copy is missing or damaged.
     replaces: Mutex<Option<FencingToken>>,

@@ -37,8 +37,8 @@ impl DownloadPriority {
         !*self.is_requested.borrow()
     }
 
-    /// The size that the body of a prefetch must have; `None` once a client has requested the blob. So a manifest that
-    /// understates a size cannot cause a larger download.
+    /// The size that the body of a prefetch must have, according to the manifest. Enforcing it keeps a manifest from
+    /// causing a larger download than it states. `None` once a client has requested the blob.
     pub(crate) fn required_size(&self) -> Option<u64> {
         self.prefetch.filter(|_| self.is_prefetch())
     }

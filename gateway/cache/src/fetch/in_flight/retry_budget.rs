@@ -9,8 +9,8 @@ const RESUMES_MAX: u32 = 10;
 /// A download earns one more attempt to resume each time it receives this many bytes. So a blob of 2 GB may break off
 /// 500 times, while a download whose connection drops after every few KiB is given up.
 const RESUME_EARNED_BY: u64 = 4 * 1024 * 1024;
-/// Maximum `Retry-After` that is respected in the middle of a body: clients give up on a stalled body after 30 s or
-/// more.
+/// In the middle of a body, an upstream's `Retry-After` is capped at this value. Clients give up on a stalled body
+/// after 30 s or more.
 const MID_BODY_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// Counts the attempts that are left to resume a broken download. Each attempt costs one, and received bytes earn new

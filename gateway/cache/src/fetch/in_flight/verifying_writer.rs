@@ -1,7 +1,7 @@
 //! Writes the pieces of a blob to the download's buffer (the *spool*) as they arrive, and checks the digest.
 //!
-//! Readers get each piece at once. Hashing and writing run one batch behind,
-//! off the async threads, while the next batch arrives.
+//! Readers get each piece at once. Hashing and writing run one batch behind, off the async threads, while the next
+//! batch arrives. The arrows show where each piece goes:
 //!
 //! ```text
 //!   piece ──► spool in memory ──► readers
@@ -51,10 +51,11 @@ static NO_ROOM: LogLimit = LogLimit::new();
 /// Bytes per batch. Large enough that submitting it to another thread costs little compared to hashing, small enough
 /// that two batches use little memory.
 const BATCH_BYTES: usize = 512 * 1024;
-/// Bytes per hashing batch when the memory that all downloads share is used up. A final batch of at most this size is
-/// hashed inline, because handing it to another thread would cost as much as hashing it.
+/// Bytes per hashing batch when the downloads have used up their shared memory budget. A final batch of at most this
+/// size is hashed inline, because handing it to another thread would cost as much as hashing it.
 const SMALL_BATCH_BYTES: usize = 64 * 1024;
-/// While bytes keep arriving without a pause, the readers of a download are woken after every this many bytes.
+/// While bytes keep arriving without a pause, the readers of a download are woken each time this many more bytes have
+/// arrived.
 const PUBLISH_BYTES: u64 = 256 * 1024;
 
 /// A complete body that matches its digest.
@@ -66,7 +67,7 @@ pub(crate) struct VerifiedContent {
     pub(crate) is_whole: bool,
 }
 
-/// Where the bytes are written that do not fit in memory.
+/// The destination for the bytes of a download that do not fit in memory.
 enum SpoolTarget {
     /// An unnamed file, created by the first write.
     Unnamed(Option<Arc<UnnamedFile>>),

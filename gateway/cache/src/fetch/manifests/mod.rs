@@ -338,8 +338,8 @@ impl ManifestRequest<'_> {
         answer.map_err(|fault| upstream_fault(view, fault))
     }
 
-    /// Writes the upstream's answer for a tag to the metadata, if no manifest was downloaded: for example, because the
-    /// tag is unchanged or missing.
+    /// Saves the upstream's answer for a tag in the metadata. Used when no manifest was downloaded, for example because
+    /// the tag is unchanged or missing.
     pub fn record(&mut self, verdict: TagVerdict) {
         let target = self.target();
         self.manifests.recorder.confirm_tag(self.lease.take(), target, verdict);

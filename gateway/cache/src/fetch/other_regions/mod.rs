@@ -1,5 +1,5 @@
 //! Reads a blob from another region's bucket before any upstream is asked, if the metadata says that the repository may
-//! use the blob.
+//! use the blob. The diagram shows the normal path on top, and the fallbacks to the upstream below:
 //!
 //! ```text
 //!   lead ──► copies of the digest, by region ──► the first that opens ──► the download, as if the upstream had sent it

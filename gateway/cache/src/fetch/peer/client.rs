@@ -39,12 +39,12 @@ pub(crate) enum FollowError {
         /// The gRPC status message or a decoding error.
         reason: String,
     },
-    /// The other gateway is not, or is no longer, the one that downloads the blob for the cluster.
+    /// The other gateway is not downloading the blob for the cluster. It has either stopped or never started.
     #[error("the gateway does not lead the download any more")]
     HandedOver,
 }
 
-/// The event stream of another gateway's download.
+/// Receives the messages about another gateway's download: its start, its bytes and its outcome.
 pub(crate) struct PeerFollower {
     events: Streaming<pb::FollowEvent>,
     address: String,
@@ -77,7 +77,8 @@ impl PeerFollower {
         }
     }
 
-    /// Returns the next event. No event is lost if the future is dropped while it waits.
+    /// Returns the next message about the other gateway's download. No message is lost if the future is dropped while
+    /// it waits.
     pub(crate) async fn next(&mut self) -> Result<FollowEvent, FollowError> {
         let broke = |reason: String| FollowError::Broke { address: self.address.clone(), reason };
         match self.events.message().await {

@@ -1,4 +1,4 @@
-//! The events that a gateway receives while it reads a blob from another gateway's running download.
+//! The messages that a gateway receives while it reads a blob from another gateway's running download.
 
 use bytes::Bytes;
 use roadstead_proto::cache::entry::BlobLocation;
@@ -11,7 +11,7 @@ use roadstead_upstream::error::{UpstreamFault, UpstreamMiss};
 /// this repository may use the blob.
 pub(crate) type UpstreamRepository = (UpstreamId, RepositoryName);
 
-/// An event that a gateway receives while it reads a blob from another gateway's running download.
+/// A message that a gateway receives while it reads a blob from another gateway's running download.
 #[derive(Debug)]
 pub(crate) enum FollowEvent {
     /// The upstream has answered.
@@ -31,6 +31,6 @@ pub(crate) enum FollowEvent {
     /// The upstream does not have the blob in this repository.
     NotHere(UpstreamMiss, UpstreamRepository),
     Failed(UpstreamFault),
-    /// The other gateway is not, or is no longer, the one that downloads the blob for the cluster.
+    /// The other gateway is not downloading the blob for the cluster. It has either stopped or never started.
     Gone,
 }

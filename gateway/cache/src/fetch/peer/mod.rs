@@ -1,5 +1,5 @@
 //! Downloads shared between gateways: one gateway (the leader) downloads a blob from the upstream, and the others
-//! (followers) read the bytes from it as they arrive.
+//! (followers) read the bytes from it as they arrive. The arrows show where the bytes flow:
 //!
 //! ```text
 //!   upstream ──► leading gateway ──► its clients

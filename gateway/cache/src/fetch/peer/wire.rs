@@ -1,4 +1,4 @@
-//! Converts messages between gateways from and to domain types.
+//! Converts between domain types and the gRPC messages that gateways send to each other.
 
 use std::time::Duration;
 

@@ -55,14 +55,14 @@ use crate::metrics::CacheMetrics;
 const PREFETCH_QUEUE_MAX: usize = 1024;
 /// How long a blob may be queued. By then the client that received the manifest has requested the blob or is gone.
 const PREFETCH_WAIT_MAX: Duration = Duration::from_mins(5);
-/// How long after a complete prefetch a pull of the manifest checks again that all its blobs are stored.
+/// This long after a complete prefetch, the next pull of the manifest checks again that all its blobs are stored.
 const CHECK_AGAIN_AFTER: Duration = Duration::from_hours(24);
 /// Number of manifests whose prefetch is remembered.
 const STARTED_IN_MEMORY: u64 = 100_000;
 /// First pause before a prefetch is retried, if its blob is being downloaded for another repository or by another
 /// gateway. The pause doubles each time.
 const FIRST_RECHECK_AFTER: Duration = Duration::from_millis(500);
-/// Number of prefetched blobs remembered as not yet requested by a client. Used for a metric.
+/// For a metric, the gateway remembers the prefetched blobs that no client has requested yet. This limits their number.
 const PREFETCHED_IN_MEMORY: u64 = 10_000;
 
 /// Downloads the configuration and the layers of an image in the background, when its manifest is served.
@@ -98,8 +98,7 @@ pub enum Scope {
 }
 
 struct QueuedBlob {
-    /// The authorisation of the pull that triggered the prefetch, restricted to the upstream that the manifest came
-    /// from.
+    /// The authorisation of the pull that triggered the prefetch. It is restricted to the manifest's upstream.
     permit: Permit,
     view: Arc<UpstreamView>,
     blob: PlannedBlob,
@@ -159,7 +158,7 @@ impl Prefetcher {
         self.stopped.cancel();
     }
 
-    /// Queues the blobs of a manifest that is served, unless that was done before. Never waits.
+    /// Called when a manifest is served. Queues its blobs for prefetching, unless that was done before. Never waits.
     pub fn manifest_served(self: &Arc<Self>, permit: &Permit, upstream: UpstreamId, manifest: &Manifest, scope: Scope) {
         let entry = EntryRef {
             upstream,
@@ -253,8 +252,7 @@ impl Prefetcher {
         if *scope == Scope::StoredBlobs && !may_share {
             return Outcome::Done("not_needed");
         }
-        // A prefetch is never the trial request that tests whether a failing upstream has recovered. That is left to
-        // requests that a client waits for.
+        // Prefetches are skipped while an upstream is failing. Only client requests test whether it has recovered.
         if !client.is_available(view, Circuit::Blobs) || self.is_paused(PrefetchPause::Upstream(view.upstream.id), now)
         {
             return Outcome::Failed("upstream_failing");

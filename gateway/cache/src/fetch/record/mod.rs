@@ -43,15 +43,16 @@ use roadstead_base::telemetry::steps;
 use roadstead_metadata::snapshot::UpstreamView;
 
 static UNSTORED: LogLimit = LogLimit::new();
-/// Most bytes of manifests that wait for another attempt to store them. Beyond that, the oldest are dropped from the
-/// queue, and are stored only when they are next fetched from the upstream.
+/// Maximum total size of the manifests that are queued for another upload attempt. Beyond that, the oldest are dropped
+/// from the queue, and are stored only when they are next fetched from the upstream.
 const REFUSED_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Most bytes of manifests that are being uploaded at once. If the store is slow, further manifests are queued for a
-/// later attempt.
+/// Maximum total size of the manifests that are being uploaded at once. If the store is slow, further manifests are
+/// queued for a later attempt.
 const STORING_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// When a tag points to a new manifest, how long the update of the tag in the metadata waits for that manifest to be
-/// stored. The wait is short, because other gateways serve the previous image until the update.
+/// When a tag has moved to a new manifest, the gateway waits at most this long for that manifest to be stored. Then it
+/// updates the tag in the metadata. The wait is short, because other gateways serve the previous image until the
+/// update.
 const MOVED_TAG_WAIT: Duration = Duration::from_secs(1);
 
 /// A fetched manifest that is not in the object store yet. Clients get it from memory, so no pull fetches it again: if
@@ -127,8 +128,8 @@ impl Recorder {
         }
     }
 
-    /// Builds the record that lets a repository use `content`, as the metadata will hold it after the write. Starts
-    /// from the previous such record, if that is in memory.
+    /// Builds the record that lets a repository use `content`. The metadata will hold the same record once the content
+    /// is written there. Starts from the previous such record, if that is in memory.
     pub(super) fn access(&self, target: &RecordTarget, content: &FetchedContent) -> ContentAccess {
         let before = self.metadata.access(&target.entry, target.upstream_epoch, &content.object.digest);
         content.access(before.as_ref(), target.upstream_epoch, self.clock.now(), Revision::default())
@@ -157,15 +158,15 @@ impl Recorder {
         false
     }
 
-    /// Makes a completely written temporary file the stored object of its blob. Returns whether that succeeded.
+    /// Turns a complete temporary file into the stored object of its blob. Returns whether that succeeded.
     pub(super) async fn commit(&self, temp_file: TempFile) -> bool {
         let object = *temp_file.key();
         !self.objects.is_closed() && self.is_stored(&object, self.store.commit(temp_file).await)
     }
 
-    /// Writes to the metadata that `content` is stored, and queues a retry if the write fails. `tag` is the upstream's
-    /// answer for the requested tag, and the time of that answer. Returns `None` if the content is not recorded and no
-    /// retry is queued.
+    /// Marks `content` as stored in the metadata, and queues a retry if the write fails. `tag` is the upstream's answer
+    /// for the requested tag, and the time of that answer. Returns `None` if the content is not recorded and no retry
+    /// is queued.
     pub(super) async fn record(
         &self,
         lease: HeldLease,

@@ -1,5 +1,5 @@
-//! Writes the records that could not be written to the metadata when their content was fetched. Decides when to retry,
-//! and which records to discard.
+//! Fetched content is normally recorded in the metadata at once. This module handles the writes for which that has
+//! failed. It decides when to retry them, and which to discard.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::metadata_cache::MetadataCache;
 /// is downloaded again when it is next requested.
 const PENDING_MAX: usize = 20_000;
 
-/// Queues the metadata writes for fetched content that could not be made at once, and retries them.
+/// Queues and retries metadata writes, if fetched content could not be recorded at once.
 pub(super) struct PendingWriter {
     metadata: Arc<MetadataCache>,
     session: Arc<Session>,
@@ -144,8 +144,8 @@ impl PendingWriter {
         }
     }
 
-    /// Removes `object` from the in-memory metadata cache, unless it is the object that the metadata has `recorded` for
-    /// the digest. Returns whether it was removed.
+    /// Removes `object` from the in-memory metadata cache, unless it equals `recorded`, the digest's object according
+    /// to the metadata store. Returns whether it was removed.
     fn forget_unless(&self, object: Option<SizedObject>, recorded: Option<ObjectKey>) -> bool {
         let superfluous = object.filter(|object| recorded != Some(object.object));
         if let Some(object) = &superfluous {

@@ -15,8 +15,8 @@ use crate::fetch::hold_back_last_bytes::HELD_BACK_BYTES;
 /// download that reaches that limit has already reserved this much.
 pub(super) const KEPT_BYTES: u64 = 3 * 1024 * 1024;
 /// How many recent bytes a download keeps in memory while it is buffered in a file, if the memory budget permits. Fast
-/// clients then never read from the file. With half as much they occasionally do, on a busy machine. This is also the
-/// most that a download keeps if no file can be written.
+/// clients then never read from the file. Half this size would not be enough for that on a busy machine. This is also
+/// the most that a download keeps if no file can be written.
 pub(super) const WINDOW_BYTES: u64 = 2 * 1024 * 1024;
 /// How many recent bytes a download keeps in memory if no file can be written and the memory budget is nearly used up.
 /// It must exceed the bytes that are withheld from clients until the digest is verified, or clients could never

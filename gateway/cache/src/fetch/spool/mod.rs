@@ -68,7 +68,7 @@ pub struct SpoolSpace {
     folder: Arc<SpoolFolder>,
     /// The memory budget of all download buffers. One semaphore permit stands for 1 KiB.
     memory: Arc<Semaphore>,
-    /// Limits the bytes that were handed to response bodies and that clients have not read yet. One permit per byte.
+    /// Limits the bytes that wait in response bodies for clients to read them. One permit per byte.
     unread: Arc<Semaphore>,
 }
 

@@ -165,8 +165,8 @@ fn requested(image: &ReplaceableImage) -> ImageName {
     ImageName::new(tagged(image)).linked(Some(image.registry_id))
 }
 
-/// The name of the hardened replacement. It includes the host if a pull without the host could get another image, such
-/// as the one that is being replaced.
+/// The name of an image's hardened replacement. The host is included if the name could otherwise resolve to a different
+/// image, such as the original one.
 fn counterpart_name(image: &ReplaceableImage) -> String {
     let Counterpart { image: repository, tag, .. } = &image.counterpart;
     image.replacement.clone().unwrap_or_else(|| format!("{repository}:{tag}"))

@@ -1,5 +1,4 @@
-//! The page that lists the images which one team should replace with hardened ones. Its link is meant to be sent to
-//! that team.
+//! The page that tells one team which images to replace with hardened ones. Its link is meant to be sent to that team.
 
 use askama::Template;
 use roadstead_api::{Adoption, AppliedRule, Effect, FullRegistry, PrincipalPulls, ReplaceableImage, Time, UsageFormat};
@@ -147,8 +146,8 @@ impl TeamPage<'_> {
         self.registries.iter().filter(has_it).min_by_key(|registry| registry.common.id != image.registry_id)
     }
 
-    /// The image that the team should use: the one that a rule recommends, or else the hardened counterpart that the
-    /// report has found.
+    /// The image that the team should switch to. A rule's recommendation comes first. Otherwise it is the hardened
+    /// equivalent found by the adoption report.
     fn counterpart(&self, row: &Replacement<'_>) -> ImageName {
         let image = row.image;
         if let Some(instead) =

@@ -1,5 +1,5 @@
-//! The history of a tag: the digests that it has pointed to. Buttons pin the tag to a digest, or release a new digest
-//! that a rule still withholds from clients.
+//! The history of a tag: the digests that it has pointed to. A button pins the tag to a digest. If a rule delays new
+//! digests, another button releases one to clients early.
 
 use askama::Template;
 use roadstead_api::{Effect, Explanation, FullRegistry, Rule, TagDigest};

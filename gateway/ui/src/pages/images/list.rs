@@ -85,8 +85,8 @@ fn headline(found: &Images, text: &str) -> (String, String) {
     }
 }
 
-/// The headline of the image list if no image in the group's own cache matches the search. It counts instead the images
-/// that the group has pulled through upstreams of other groups.
+/// The headline of the image list when the search finds nothing in the group's own cache. The headline then counts the
+/// images pulled through upstreams of other groups.
 fn headline_of_shared(shared: &SharedImages<'_>, text: &str) -> (String, String) {
     let repositories: HashSet<_> = shared.rows.iter().map(|row| &row.usage.image).collect();
     let images = match repositories.len() as u64 {

@@ -77,7 +77,7 @@ impl RegistryPage<'_> {
     }
 }
 
-/// An upstream of a registry, with its health and its position in the order in which the registry asks its upstreams.
+/// An upstream of a registry, with its health and its position in the registry's lookup order.
 struct Place {
     link: RegistryUpstream,
     health: UpstreamHealth,

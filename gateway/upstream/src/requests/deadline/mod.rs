@@ -26,8 +26,7 @@ const TIMER_MARGIN: Duration = Duration::from_millis(50);
 #[derive(Debug, Clone)]
 pub struct Deadline {
     /// The instant at which the deadline was first set to expire. Time spent in queues and explicit extensions postpone
-    /// the actual expiry. `delay_before` is the part of that time from before this deadline was created, and does not
-    /// count.
+    /// the actual expiry. Delays from before this deadline was created (`delay_before`) do not postpone it.
     until: Instant,
     total: Duration,
     delay_before: Duration,
@@ -183,8 +182,8 @@ impl Deadline {
         self.queue(|requester| requests.take(requester, source)).await
     }
 
-    /// Calls `take` for each client that needs this request's result, and returns the first concurrency slot that one
-    /// of them obtains. The deadline's clock stops during the wait.
+    /// Calls `take` for each client that needs this request's result. Returns the first concurrency slot obtained. The
+    /// deadline's clock stops during the wait.
     ///
     /// # Errors
     /// [`UpstreamFault::QueueFull`] if that takes too long.

@@ -58,8 +58,8 @@ pub struct OriginConnection {
 }
 
 impl OriginConnection {
-    /// Whether `group` may not use this origin's client certificate. The group's request is then refused. It is not
-    /// sent without the certificate either: upstreams with the same URL and account share cached content, including
+    /// Whether `group` may not use this origin's client certificate. The group's request is then refused. Sending it
+    /// without the certificate would be unsafe: upstreams with the same URL and account share cached content, including
     /// what was fetched with the certificate.
     pub(super) fn refuses(&self, url: &Url, group: GroupId) -> bool {
         self.settings.identity.is_some() && self.host.is_host_of(url) && !self.groups.contains(&group)

@@ -24,7 +24,7 @@ pub struct Change {
     pub quirks: Option<Vec<Fault>>,
     /// How fast bodies are sent.
     pub bandwidth: Option<Bandwidth>,
-    /// Lets the requests continue that a `Hold` or `Hang` fault has suspended.
+    /// Resumes the requests that a `Hold` or `Hang` fault has suspended.
     pub release: bool,
     /// Whether the upstream is down. While it is, the registry and its CDN close their connections and refuse new ones.
     pub down: Option<bool>,

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::plan::Plan;
 use crate::registry::requests::token::IssuedTokens;
 
-/// The byte offsets in one response body at which an injected fault expires all tokens or all redirect URLs, earliest
-/// first.
+/// An injected fault can expire all tokens or all redirect URLs in the middle of a response body. This holds the byte
+/// offsets at which that happens, earliest first.
 #[derive(Debug, Default)]
 pub(crate) struct Expiry {
     due: VecDeque<(u64, Expiring)>,

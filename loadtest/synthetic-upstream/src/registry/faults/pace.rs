@@ -14,7 +14,7 @@ const CATCH_UP: Duration = Duration::from_millis(50);
 /// The size of the chunks in which a body is sent if no bandwidth limit is set.
 const FULL_CHUNK: usize = 256 * 1024;
 
-/// Enforces a bandwidth limit, by tracking the time at which the bytes sent so far would be through at that rate.
+/// Enforces a bandwidth limit. It tracks when the bytes sent so far would finish transferring at the permitted rate.
 #[derive(Debug, Default)]
 pub(crate) struct Pacer {
     busy_until: Mutex<Option<Instant>>,

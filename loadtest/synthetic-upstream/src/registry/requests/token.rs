@@ -1,4 +1,4 @@
-//! The token endpoint, and the tokens it issued.
+//! The token endpoint of the synthetic registry, and the record of issued tokens.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,5 @@
-//! The Helm charts and other OCI artifacts that Flux, Argo CD, Kustomize, Helmfile and `Chart.yaml` refer to.
+//! Finds references to Helm charts and other OCI artifacts in the YAML files of Flux, Argo CD, Kustomize and Helmfile,
+//! and in `Chart.yaml`.
 
 use super::yaml_tree::Node;
 

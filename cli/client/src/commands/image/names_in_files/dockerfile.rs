@@ -1,4 +1,4 @@
-//! Finds the images that building a Dockerfile would pull. Build arguments (`ARG`) are replaced by their default
+//! Finds the images that a Dockerfile needs for its build. Build arguments (`ARG`) are replaced by their default
 //! values.
 
 use super::mention::{Mention, Variables, assignment, expand};

@@ -17,16 +17,16 @@ use self::mention::Mention;
 
 /// Folders that are not searched, because they contain third-party or generated files.
 const IGNORED_FOLDERS: [&str; 4] = [".terraform", "node_modules", "target", "vendor"];
-/// Programs whose pull commands may be pasted without quotes.
+/// Container clients. The user may paste a pull command of one of them, such as `docker pull alpine`, without quotes.
 const CLIENTS: [&str; 9] = ["buildah", "crictl", "ctr", "docker", "nerdctl", "oras", "podman", "skopeo", "sudo"];
 
-/// The image references found in the command's arguments and in the files that they name. An unreadable argument is
+/// The image references found in the command's arguments, including those inside files. An unreadable argument is
 /// recorded, and the other arguments are still read.
 #[derive(Debug, Default)]
 pub(crate) struct ImageList {
     /// The valid image references, without duplicates.
     pub(crate) images: Vec<String>,
-    /// Text that may refer to images but is not downloaded, with the reason. These entries do not make the command
+    /// Possible image references that are not downloaded, each with the reason. These entries do not make the command
     /// fail.
     pub(crate) skipped: Vec<(String, &'static str)>,
     /// Invalid image names and unreadable files, with the reason. These entries make the command fail.

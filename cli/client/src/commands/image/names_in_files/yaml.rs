@@ -25,13 +25,13 @@ struct Search {
     /// Whether the format of the file was not recognised. An `image` key may then be something other than a container
     /// image.
     is_unknown: bool,
-    /// The YAML nodes that were already searched, each with the key under which it was found. A node that many aliases
-    /// share is thus searched only once for each key.
+    /// The YAML nodes that were already searched, each with its parent key. Many aliases can share one node, and this
+    /// set ensures that it is searched only once for each key.
     seen: HashSet<(*const Node, String)>,
     found: Vec<Mention>,
     /// Image names that contain variables, before expansion.
     templates: Vec<String>,
-    /// The names of the variables that individual CI jobs or a build matrix set.
+    /// The names of the variables that are defined by individual CI jobs or by a build matrix.
     set_by_jobs: Vec<String>,
 }
 
@@ -155,7 +155,8 @@ impl Search {
             let text = value.text.as_str();
             match (self.format, parent, key.as_str()) {
                 (_, "image", "repository") | (_, "images", "name" | "newName") => self.skip(text, OF_CHART),
-                // An `image` input of a GitHub action may name the image that the job builds, which does not exist yet.
+                // An `image` input of a GitHub action is skipped. It may name the output of this very job, and that
+                // image does not exist yet.
                 (Format::GitHub, "with", "image") => self.skip(text, "it is the input of an action"),
                 (_, _, "image")
                 | (_, "image", "name" | "reference")
@@ -175,8 +176,8 @@ impl Search {
                 {
                     self.skip(text, "its manifests are not downloaded; pass them too");
                 }
-                // Kubernetes operators often get the images that they start from arguments, environment variables or
-                // config maps.
+                // Kubernetes operators start other containers. The images for those are often named in the operator's
+                // arguments, environment variables or config maps.
                 _ if matches!(parent, "args" | "command" | "env" | "data" | "images")
                     || key.to_lowercase().contains("image") =>
                 {

@@ -15,8 +15,8 @@ use libyaml_safer::{EventData, Parser};
 const DEPTH_MAX: usize = 200;
 /// Maximum number of mapping entries that the merge keys (`<<`) of one file may copy. It bounds the memory use.
 const MERGED_MAX: usize = 1_000_000;
-/// Character sequences that go-yaml accepts and libyaml rejects, each with a replacement that libyaml accepts. No image
-/// name contains them, so replacing them changes no image.
+/// Replacements for character sequences that go-yaml accepts but libyaml rejects. No image name contains these
+/// sequences, so replacing them changes no image.
 const ONLY_IN_GO: [(&str, &str); 4] = [("\\'", "/'"), (":,", "_,"), (":]", "_]"), (":}", "_}")];
 
 #[derive(Default)]

@@ -1,4 +1,5 @@
-//! Finds the upstreams of other groups whose cached content must not appear in the explanation of a pull.
+//! The explanation of a pull must not reveal what other groups have cached. This module finds the upstreams to hide for
+//! that reason.
 
 use roadstead_metadata::snapshot::RegistryView;
 use roadstead_proto::configuration::registry::UpstreamId;

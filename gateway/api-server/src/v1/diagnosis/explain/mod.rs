@@ -284,7 +284,7 @@ impl Findings<'_> {
         self.permit.as_ref().map_or(&[], |permit| &permit.registry().upstreams)
     }
 
-    /// Whether a rule selects another digest than the one that the tag points to.
+    /// Whether a rule serves a different digest instead of the tag's current one.
     fn is_older(&self) -> bool {
         let current = self.by_rules.outcome.history.first().map(|seen| &seen.digest);
         self.by_rules.digest.is_some_and(|digest| current != Some(&digest.to_string()))
@@ -294,8 +294,8 @@ impl Findings<'_> {
         self.permit.as_ref().err().map(Arc::as_ref).or(self.by_rules.denial.as_ref())
     }
 
-    /// The first allowed upstream that is recorded as having delivered this digest for this repository, with that
-    /// record.
+    /// Finds the first allowed upstream that has delivered this digest for this repository. Returns it with the record
+    /// of that delivery.
     fn access(&self) -> Option<(UpstreamId, &ContentAccess)> {
         let is_allowed = |id: UpstreamId| self.allowed().iter().any(|view| view.upstream.id == id);
         let mut with_access = self.content.upstreams.iter().filter(|at| is_allowed(at.upstream));
