@@ -34,14 +34,11 @@ use crate::checksums::{BLOCK_BYTES, ChecksumKeys};
 use crate::config::DiskConfig;
 use crate::error::StorageError;
 use crate::free_space::FreeSpaceFloor;
-use crate::memory_tier::verified_files::VerifiedFiles;
+use crate::memory_tier::verified_files::{SLOW_READ, VerifiedFiles};
 use crate::memory_use::caches::{Chunk, ChunkKey, into_blocks};
 use crate::memory_use::read_budget::ReadBudget;
 use crate::metrics::{DiskEvent, DiskMetrics};
 
-/// If a disk read takes longer than this, the bytes are requested from the bucket too. A bucket delivers a chunk in
-/// about half this time.
-pub(crate) const SLOW_READ: Duration = Duration::from_millis(250);
 /// How long reads bypass the disk after the bucket has answered faster than the disk.
 const PAUSE: Duration = Duration::from_secs(5);
 /// Most concurrent disk reads. If the disk hangs, each of them blocks a thread and holds the memory of a chunk.

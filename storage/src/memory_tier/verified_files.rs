@@ -26,9 +26,11 @@ use rustix::fs::{Mode, OFlags};
 use tokio::time::{Instant, timeout};
 
 use crate::checksums::BLOCK_BYTES;
-use crate::disk_tier::SLOW_READ;
 use crate::memory_use::buffer_pool::Pool;
 
+/// A read from a local disk that takes longer than this is slow. The disk tier then requests the chunk from the bucket
+/// too, which needs about half this time.
+pub(crate) const SLOW_READ: Duration = Duration::from_millis(250);
 /// Most files that are remembered as verified. Each takes some 400 bytes of memory.
 const FILES_MAX: usize = 10_000;
 /// How long a verified file is read without hashing it again. The limit exists because the file's metadata does not
