@@ -42,7 +42,7 @@ struct WhyPage<'a> {
     alike: Option<&'a CauseCount>,
     chart: Option<Chart>,
     others: &'a [Story],
-    /// A warning that the search may have found somebody else's pull instead of the visitor's.
+    /// A warning that the search may have found another client's pull instead of the visitor's.
     doubt: Option<&'static str>,
     form: Form,
 }
