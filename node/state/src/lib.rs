@@ -208,7 +208,7 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::Release { key, token } => leases::release(context, key, *token),
         Command::Complete(completion) => cache::entries::complete(context, completion),
         Command::RecordAccess(access) => cache::entries::record_access_by_head(context, access),
-        Command::PurgeEntry(entry) => cache::entries::purge(context, entry),
+        Command::PurgeEntry(entry) => cache::remove_entries::purge(context, entry),
         Command::EvictObjects(eviction) => stored::eviction_and_protection::evict(context, eviction),
         Command::RetireObjects { region, objects } => stored::objects::retire_objects(context, region, objects),
         Command::ForgetRetired { region, objects } => stored::objects::forget(context, region, objects),

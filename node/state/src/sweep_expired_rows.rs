@@ -22,7 +22,7 @@ use roadstead_proto::records::story::{STORY_KEPT, Story};
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
 
-use crate::cache::{entries, last_used};
+use crate::cache::{entries, last_used, remove_entries};
 use crate::configuration::{links, tokens};
 use crate::records::stories;
 use crate::rows::{InvalidKey, RowsError, load, store};
@@ -203,7 +203,7 @@ impl Sweep {
                 let entry = parsed(table::entry_of_tag_key(key))?;
                 let is_obsolete = self.is_obsolete_tag(context, &entry, &TagEntry::decode(value)?)?;
                 if is_obsolete {
-                    entries::remove(context, &entry, &self.links)?;
+                    remove_entries::remove(context, &entry, &self.links)?;
                 }
                 is_obsolete
             }

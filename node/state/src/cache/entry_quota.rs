@@ -12,7 +12,7 @@ use roadstead_proto::metadata::row::Indexed;
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
 
-use super::{entries, entry_index, last_used};
+use super::{entry_index, last_used, remove_entries};
 use crate::configuration::links;
 use crate::rows::InvalidKey;
 use crate::table::{self, Table};
@@ -51,7 +51,7 @@ pub(crate) fn drop_unused(
         {
             // Removing a manifest also examines the entries that it references, which can be thousands. They count
             // towards the work limit.
-            examined += entries::remove(context, &entry, &links)?;
+            examined += remove_entries::remove(context, &entry, &links)?;
             last_removed = Some(entry);
         }
         if examined >= limits::REMOVAL_STEP {

@@ -10,7 +10,7 @@ use roadstead_proto::image::name::Reference;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::Outcome;
 
-use super::{entries, entry_index};
+use super::{entry_index, remove_entries};
 use crate::rows::{InvalidKey, load};
 use crate::table::{self, Table};
 use crate::{ApplyError, Context, read};
@@ -56,7 +56,7 @@ fn drop_group(
             Reference::Digest(_) => is_invalidated(context, &entry, epoch)?,
         };
         if is_removed {
-            examined += entries::remove(context, &entry, &[])?;
+            examined += remove_entries::remove(context, &entry, &[])?;
         }
         entry_index::remove_invalidated(context, &entry, epoch, created_at)?;
     }

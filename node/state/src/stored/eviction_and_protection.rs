@@ -20,7 +20,7 @@ use roadstead_proto::time::Timestamp;
 use super::eviction_order::{EvictionOrder, Goal};
 use super::{objects, references};
 use crate::cache::content_of_images::{self, RepositoryImages};
-use crate::cache::{entries, last_used};
+use crate::cache::{entries, last_used, remove_entries};
 use crate::configuration::{cleanup_policies, links};
 use crate::rows::load_all;
 use crate::table::{Table, id_key};
@@ -363,7 +363,7 @@ impl<'a> Step<'a> {
     }
 
     fn remove(&mut self, context: &mut Context<'_>, entry: &EntryRef) -> Result<(), ApplyError> {
-        self.work += entries::remove(context, entry, self.links)?;
+        self.work += remove_entries::remove(context, entry, self.links)?;
         if let Reference::Digest(digest) = &entry.reference
             && let Some(repository) = self.repositories.get_mut(&(entry.upstream, entry.repository.clone()))
         {
