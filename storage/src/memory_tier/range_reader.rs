@@ -27,6 +27,10 @@ use crate::read_ahead::{ReadAhead, speed};
 /// often.
 pub(super) const PIECE_BYTES: usize = 32 * 1024;
 
+/// The size of one read from a verified file while memory is plentiful. It becomes one write to the client's socket,
+/// and TCP takes a tenth less processor time than with writes of one block.
+const LARGE_READ_BYTES: u64 = 1024 * 1024;
+
 /// A read of one range of an object.
 #[derive(Debug)]
 pub(super) struct RangeReader {
@@ -124,7 +128,7 @@ impl RangeReader {
     /// cache lacks the chunk and is full; otherwise the result is `None`. A small object always goes through that cache
     /// instead, where a read costs no system call.
     async fn read_from_file(&mut self, index: u64) -> Option<Bytes> {
-        let Loader { memory, files, disk, metrics, .. } = &*self.loader;
+        let Loader { memory, files, disk, unsent_blocks, metrics, .. } = &*self.loader;
         let key = self.blob.chunk_key(index);
         let is_next_chunk = self.file.is_none() || self.index != index;
         let open = self.file.take();
@@ -139,8 +143,17 @@ impl RangeReader {
             Some(open) => open,
             None => files.open(self.blob.key, self.blob.size, self.at).await?,
         };
-        let range = self.blob.block(self.at);
-        let block = files.read(&open, range.clone())?;
+        let step = if unsent_blocks.is_half_free() { LARGE_READ_BYTES } else { BLOCK_BYTES };
+        let wanted = (step - self.at % step).min(self.end - self.at);
+        let item = match unsent_blocks.try_take(wanted) {
+            Some(share) => {
+                Bytes::from_owner(HeldBytes { bytes: files.read(&open, self.at..self.at + wanted)?, _share: share })
+            }
+            None => {
+                metrics.record_lookup(Lookup::Squeezed);
+                files.read(&open, self.at..self.at + wanted.min(PIECE_BYTES as u64))?
+            }
+        };
         if is_next_chunk {
             metrics.record_lookup(Lookup::File);
             if let Some(disk) = disk {
@@ -150,7 +163,6 @@ impl RangeReader {
         self.index = index;
         self.chunk = ChunkState::None;
         self.file = Some(open);
-        let item = self.slice_block(&block, range.start);
         self.at += item.len() as u64;
         Some(item)
     }

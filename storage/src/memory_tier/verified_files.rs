@@ -142,19 +142,25 @@ impl VerifiedFiles {
         Some(OpenFile { key, file: file.into(), has_disk: file_system.f_type as u32 != TMPFS_MAGIC, verified })
     }
 
-    /// Reads one whole block. `None` unless it was verified and is unchanged. Never waits for the disk.
+    /// Reads `range`, or its start if only that was verified. `None` if the first block was not verified, or if the
+    /// file has changed. Never waits for the disk.
     pub(crate) fn read(
         &self,
         OpenFile { key, file, has_disk, verified }: &OpenFile,
         range: Range<u64>,
     ) -> Option<Bytes> {
-        if !verified.has(range.start) {
+        let mut blocks = (range.start - range.start % BLOCK_BYTES..range.end).step_by(BLOCK_BYTES as usize);
+        let end = blocks.find(|&at| !verified.has(at)).unwrap_or(range.end);
+        if end <= range.start {
             return None;
         }
-        let mut block = self.pool.take_filled((range.end - range.start) as usize);
-        let read =
-            if *has_disk { read_cached(file, &mut block, range.start) } else { file.read_at(&mut block, range.start) };
-        if read.ok() != Some(block.len()) || Version::of(file) != Some(verified.version) {
+        let mut buffer = self.pool.take_filled((end - range.start) as usize);
+        let read = if *has_disk {
+            read_cached(file, &mut buffer, range.start)
+        } else {
+            file.read_at(&mut buffer, range.start)
+        };
+        if read.ok() != Some(buffer.len()) || Version::of(file) != Some(verified.version) {
             // All blocks are marked as unverified, because other readers share `verified`. The failed read may have
             // made the kernel load missing pages from the disk. Their reads would then succeed, with bytes that were
             // never verified.
@@ -164,7 +170,7 @@ impl VerifiedFiles {
             self.files.remove(key);
             return None;
         }
-        Some(self.pool.share(block))
+        Some(self.pool.share(buffer))
     }
 }
 
@@ -179,8 +185,8 @@ pub(crate) struct OpenFile {
 /// Reads from the page cache only, and fails if that would need the disk. overlayfs does not support this. Nor does
 /// NFS, whose ctimes may be out of date anyway.
 #[cfg(target_os = "linux")]
-fn read_cached(file: &File, block: &mut [u8], at: u64) -> io::Result<usize> {
-    Ok(rustix::io::preadv2(file, &mut [io::IoSliceMut::new(block)], at, rustix::io::ReadWriteFlags::NOWAIT)?)
+fn read_cached(file: &File, buffer: &mut [u8], at: u64) -> io::Result<usize> {
+    Ok(rustix::io::preadv2(file, &mut [io::IoSliceMut::new(buffer)], at, rustix::io::ReadWriteFlags::NOWAIT)?)
 }
 
 #[cfg(not(target_os = "linux"))]

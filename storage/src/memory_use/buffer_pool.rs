@@ -1,4 +1,4 @@
-//! A pool of reusable buffers, each the size of one block (256 KiB).
+//! A pool of reusable buffers, each the size of one or more blocks (256 KiB).
 //!
 //! When the in-memory cache is full, each load frees as many blocks as it allocates. With the system's allocator each
 //! would be returned to the kernel and allocated again as zeroed pages, which costs more than reading and verifying the
@@ -11,13 +11,13 @@ use parking_lot::Mutex;
 
 use crate::checksums::BLOCK_BYTES;
 
-/// Most idle buffers in the pool: 16 MiB, or four chunks. Few are needed, because a full cache frees one chunk's
-/// buffers for each chunk that it loads.
-const IDLE_MAX: usize = 64;
+/// Most memory in idle buffers: four chunks. Little is needed, because a full cache frees one chunk's buffers for each
+/// chunk that it loads.
+const IDLE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Pool {
-    /// Locked only to push or pop, never across an await or a read.
+    /// The oldest buffer comes first. Locked only to push or pop, never across an await or a read.
     idle: Mutex<Vec<Vec<u8>>>,
 }
 
@@ -43,14 +43,17 @@ impl Pool {
     }
 
     fn reuse(&self, len: usize) -> Vec<u8> {
-        let idle = if len as u64 == BLOCK_BYTES { self.idle.lock().pop() } else { None };
-        idle.unwrap_or_else(|| Vec::with_capacity(len))
+        let mut idle = self.idle.lock();
+        match idle.iter().rposition(|buffer| buffer.capacity() == len) {
+            Some(index) => idle.remove(index),
+            None => Vec::with_capacity(len),
+        }
     }
 
-    /// Converts a buffer to `Bytes` that return it to the pool when they are dropped. A buffer that is smaller than a
-    /// block is not reused.
+    /// Converts a buffer to `Bytes` that return it to the pool when they are dropped. Only buffers of whole blocks
+    /// are reused.
     pub(crate) fn share(self: &Arc<Self>, buffer: Vec<u8>) -> Bytes {
-        if buffer.capacity() as u64 != BLOCK_BYTES {
+        if buffer.is_empty() || !(buffer.capacity() as u64).is_multiple_of(BLOCK_BYTES) {
             return buffer.into();
         }
         Bytes::from_owner(Pooled { buffer, pool: Arc::clone(self) })
@@ -67,8 +70,9 @@ impl Drop for Pooled {
     fn drop(&mut self) {
         let buffer = std::mem::take(&mut self.buffer);
         let mut idle = self.pool.idle.lock();
-        if idle.len() < IDLE_MAX {
-            idle.push(buffer);
+        idle.push(buffer);
+        while idle.iter().map(Vec::capacity).sum::<usize>() > IDLE_BYTES_MAX {
+            idle.remove(0);
         }
     }
 }

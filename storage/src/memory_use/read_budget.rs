@@ -40,6 +40,10 @@ impl ReadBudget {
         Arc::clone(&self.units).acquire_many_owned(units).await.ok().map(|units| ReadBudgetShare { _units: units })
     }
 
+    pub fn is_half_free(&self) -> bool {
+        self.units.available_permits() >= self.total as usize / 2
+    }
+
     /// Number of bytes taken.
     pub fn used(&self) -> u64 {
         u64::from(self.total).saturating_sub(self.units.available_permits() as u64) * UNIT

@@ -2,6 +2,7 @@
 #![cfg(target_os = "linux")]
 
 use std::fs::{self, File, Permissions};
+use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -39,11 +40,15 @@ enum Place {
 impl World {
     /// Reads an object of two chunks until both come from its verified file.
     async fn verified(place: Place) -> Self {
+        Self::with_reader_memory(place, 192 * MIB).await
+    }
+
+    async fn with_reader_memory(place: Place, reader_bytes: u64) -> Self {
         // In a container, /tmp is on overlayfs, which has no verified files.
         let folder = TempDir::new_in("/dev/shm").unwrap();
         let (registry, provider) = scraped_provider();
         let meter = provider.meter("roadstead");
-        let mut config = Config { memory_bytes: 0, min_free_bytes: 0, ..Config::local(folder.path()) };
+        let mut config = Config { memory_bytes: 0, reader_bytes, min_free_bytes: 0, ..Config::local(folder.path()) };
         let (Opened { store, disk, .. }, files) = if place == Place::Directory {
             let opened = roadstead_storage::open(&config, &checksum_keys(), &meter).await.unwrap();
             (opened, folder.path().join("sha256"))
@@ -71,12 +76,19 @@ impl World {
     }
 
     async fn chunks_from_file(&self) -> u64 {
+        self.chunks_from_file_in(0..self.sample.size()).await.unwrap()
+    }
+
+    /// `None` if the read fails. Panics if it returns a wrong byte.
+    async fn chunks_from_file_in(&self, range: Range<u64>) -> Option<u64> {
         let count = || {
             Scrape::of(&self.registry).value("roadstead_storage_chunk_lookups_total", &["file"]).unwrap_or(0.0) as u64
         };
         let before = count();
-        assert!(self.sample.read(&*self.store).await.unwrap() == self.sample.bytes);
-        count() - before
+        let body = self.store.get(&self.sample.key, self.sample.size(), range.clone()).await.ok()?;
+        let bytes = body.try_collect::<Vec<_>>().await.ok()?.concat();
+        assert!(bytes == self.sample.bytes[range.start as usize..range.end as usize], "wrong bytes");
+        Some(count() - before)
     }
 }
 
@@ -84,7 +96,7 @@ impl World {
 fn forge(path: &Path) {
     let file = File::options().write(true).open(path).unwrap();
     let modified = file.metadata().unwrap().modified().unwrap();
-    file.write_all_at(b"forged", 2 * MIB).unwrap();
+    file.write_all_at(b"forged", 2 * MIB + MIB / 2).unwrap();
     file.set_modified(modified).unwrap();
 }
 
@@ -116,6 +128,28 @@ async fn a_change_during_a_read_does_not_reach_the_reader() {
     let first = body.try_next().await.unwrap().unwrap();
     forge(file);
     assert!(body.try_collect::<Vec<_>>().await.unwrap().concat() == sample.bytes[first.len()..]);
+}
+
+#[tokio::test]
+async fn a_read_of_several_blocks_ends_before_one_that_was_not_verified() {
+    let world = World::verified(Place::Directory).await;
+    forge(&world.file);
+    let began = Instant::now();
+    while world.chunks_from_file_in(2 * MIB..2 * MIB + 1).await != Some(1) {
+        assert!(began.elapsed() < Duration::from_secs(60), "the intact block is hashed again and again");
+    }
+    assert_eq!(world.chunks_from_file_in(2 * MIB..3 * MIB).await, None);
+}
+
+#[tokio::test]
+async fn a_reader_that_keeps_its_bytes_gets_ever_smaller_reads() {
+    // A quarter of this memory is for bytes that readers keep.
+    let World { store, sample, .. } = &World::with_reader_memory(Place::Directory, 16 * MIB).await;
+    let body = store.get(&sample.key, sample.size(), 0..sample.size()).await.unwrap();
+    let kept: Vec<_> = body.try_collect().await.unwrap();
+    let kibibytes: Vec<_> = kept.iter().map(|bytes| bytes.len() / 1024).take(8).collect();
+    assert_eq!(kibibytes, [1024, 1024, 1024, 256, 256, 256, 256, 32]);
+    assert!(kept.concat() == sample.bytes);
 }
 
 #[tokio::test]
