@@ -112,8 +112,8 @@ fn in_plain_words(error: clap::Error) -> clap::Error {
             "out of range".to_owned()
         }
         _ => match cause.split_once(" is not in ").and_then(|(_, range)| range.split_once("..")) {
-            // An upper bound with more than four digits is only the maximum of the integer type, so the message leaves
-            // it out.
+            // clap reports the allowed range, such as `1..=65535`. An upper bound with more than four digits is assumed
+            // to be just the maximum of the integer type, so only the lower bound is shown.
             Some((least, most)) if most.len() > "=1000".len() => format!("out of range; the least is {least}"),
             Some((least, most)) => format!("expected {least} to {}", most.trim_start_matches('=')),
             None => return error,

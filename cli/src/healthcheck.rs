@@ -16,8 +16,7 @@ Requests /readyz at the address of --admin-listen. Without ROADSTEAD_ADMIN_LISTE
 127.0.0.1:8081 of a server or gateway, and 127.0.0.1:7001 of a node. Exits with 0 if the process is ready, and with 1
 otherwise.";
 
-/// Timeout of one request. For comparison, the default timeout of a health check is 30 s in Docker and 1 s in
-/// Kubernetes.
+/// Timeout of one request to `/readyz`.
 const TIMEOUT: Duration = Duration::from_secs(3);
 const DEFAULTS: [u16; 2] = [8081, 7001];
 

@@ -122,8 +122,9 @@ impl TokenEndpoint {
         }
     }
 
-    /// Records why a sign-in failed, for `roadstead why`. The client is not told whether its token is unknown or has
-    /// expired. Only this record says so, and it can be read by the group (tenant) that owns the token.
+    /// Adds the reason for a failed sign-in to the diagnostic record that `roadstead why` shows. Unlike the response to
+    /// the client, the record says whether the token has expired. The group (tenant) that owns the token can read the
+    /// record.
     fn explain(&self, reason: &TokenRefusal, request: &TokenRequest, story: &mut RunningStory) {
         let snapshot = self.snapshots.current();
         let password = request.password.as_ref().and_then(|password| password.as_ref().ok());
@@ -190,8 +191,8 @@ impl TokenEndpoint {
                 (principal.subject(), principal.admission(), principal.name().name, principal.ends_at())
             }
         };
-        // The first segment of an image name may be the prefix of a virtual registry, or part of the repository name.
-        // That is decided only when the image is pulled, so the token gets a scope for each interpretation.
+        // In an image name such as `team/app`, `team` may be a virtual registry's path prefix or part of the repository
+        // name. Only the pull decides which it is, so the token gets a scope for both.
         let addresses = request.scopes.iter().flat_map(|address| {
             [address.clone()]
                 .into_iter()

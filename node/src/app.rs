@@ -67,8 +67,8 @@ pub struct Node {
     jobs: TaskTracker,
     /// Cancels the background jobs, also if the member is dropped without a shutdown.
     stop: DropGuard,
-    /// Index of the last log entry when the member started. Before its restart, the member may have applied and served
-    /// all entries up to this index.
+    /// The index of the last raft log entry when this member started. The member is not ready until it has caught up to
+    /// this index, because clients may have read that state before the restart.
     last_index_at_start: Option<u64>,
 }
 
@@ -178,8 +178,9 @@ impl Node {
         Ok(node)
     }
 
-    /// Resumes from the state in the data directory, or creates a raft group with this single member if `formation`
-    /// says so. The only voter of a group stands for election at once, because there is no other leader to wait for.
+    /// Resumes the raft group stored in the data directory, or creates a new single-member group if `formation` asks
+    /// for one. If this member is the only voter, it starts an election at once instead of waiting for the election
+    /// timeout.
     async fn resume_or_found(&self, formation: &Formation) -> Result<(), StartError> {
         let is_founded = self.group().is_initialized().await.map_err(raft_error)?;
         let has_no_name = self.membership.name.get().is_none();
@@ -209,8 +210,8 @@ impl Node {
             membership.group.runtime_config().elect(membership.may_elect());
             async move { membership.leadership.lead().await }
         });
-        // Gateways watch this member for metadata changes, and take a heartbeat as proof that they have missed none. So
-        // a member that is cut off from the quorum sends no heartbeats, which lets the gateways detect the problem.
+        // Gateways subscribe to this member's stream of metadata changes. A heartbeat on that stream tells them that
+        // they are up to date. So heartbeats are sent only while this member itself receives new commits.
         let feed = Arc::clone(&self.meta.feed);
         let membership = Arc::clone(&self.membership);
         self.every(WATCH_HEARTBEAT, move || {
@@ -228,8 +229,8 @@ impl Node {
         self.every(timing.checkpoint, move || {
             let state = Arc::clone(&state);
             async move {
-                // The error is only logged. After a failed sync, applying the next log entry fails too, and raft then
-                // stops with that error.
+                // It is enough to log a failed sync of the state file. Applying the next log entry then fails too,
+                // which stops raft.
                 if let Err(error) = blocking(move || state.checkpoint()).await {
                     tracing::error!(%error, "failed to sync the state file");
                 }
@@ -274,9 +275,9 @@ impl Node {
     /// # Errors
     /// Returns an error if the member stopped, or cannot get ready because its disk is full.
     pub async fn ready(&self) -> Result<(), Stopped> {
-        // `cluster_committed` is the commit index as reported by the current leader. It is never restored from disk.
-        // Once it reaches `last_index_at_start`, the leader has committed or replaced every entry that this member had
-        // at its start.
+        // The member is ready once the commit index and its own applied index have both reached the end of the log that
+        // it started with. `cluster_committed` is used because it comes from the current leader, and is never an old
+        // value from disk.
         let is_ready = |metrics: &RaftMetrics<Types>| {
             let index = |id: &Option<LogId>| id.map(|id| id.index);
             metrics.current_leader.is_some()
@@ -387,8 +388,8 @@ impl Node {
             return Ok(());
         };
         self.stop.token().cancel();
-        // While `disk_waits` exists, a write to a full disk waits for space. It is dropped so that the shutdown fails
-        // instead of hanging.
+        // While the guard `disk_waits` exists, writes to a full disk wait for space. Dropping it makes them fail
+        // instead, so that the shutdown cannot hang.
         drop(disk_waits);
         self.jobs.close();
         self.jobs.wait().await;

@@ -53,8 +53,8 @@ pub enum Formation {
 pub struct Timing {
     /// Interval of the leader's heartbeats.
     pub heartbeat: Duration,
-    /// Time limit for the response to a heartbeat. A later response does not count for the quorum. Less than
-    /// `election_min`.
+    /// How long the raft leader waits for a follower's response to a heartbeat. A later response does not count towards
+    /// the quorum. Must be less than `election_min`.
     pub heartbeat_timeout: Duration,
     /// Minimum election timeout.
     pub election_min: Duration,
@@ -76,16 +76,17 @@ pub struct Timing {
 impl Default for Timing {
     fn default() -> Self {
         Self {
-            // A short heartbeat interval keeps the raft leader's lease fresh on a slow network. The lease counts from
-            // the time when a heartbeat was due, and each heartbeat has to wait for the response to the previous one.
+            // The interval is short, so that the raft leader renews its lease in time on a slow network. Each heartbeat
+            // waits for the response to the previous one, and that wait shortens the lease that it renews.
             heartbeat: Duration::from_millis(200),
             // This is the longest round trip that is tolerated between raft members. If no quorum responds within it,
             // the leader accepts no writes.
             heartbeat_timeout: Duration::from_millis(650),
-            // A follower becomes a candidate when it has received no heartbeat for the leader's lease (`election_max`)
-            // plus a random time between `election_min` and `election_max`: 1.6 to 1.7 s after the leader's last
-            // heartbeat, more if votes split. A vote counts if it arrives within `election_min`. Before a member votes
-            // it syncs its disk, which takes some hundred milliseconds on a busy one.
+            // A follower starts an election after a silence of `election_max` (the leader's lease) plus a random time
+            // between `election_min` and `election_max`. That is 1.6 to 1.7 s in total.
+            //
+            // `election_min` is also the time limit for a vote. It must allow for the fsync before each vote, which
+            // takes several hundred milliseconds on a busy disk.
             election_min: Duration::from_millis(700),
             election_max: Duration::from_millis(850),
             // Longer than one election, so that most calls made during one succeed.
@@ -116,8 +117,9 @@ pub struct Compaction {
 
 impl Default for Compaction {
     fn default() -> Self {
-        // 16 MiB of raft log hold about 30,000 entries, which take a second or two to apply. But an entry that carries
-        // a gateway's usage report can have up to 1 MiB, so the size of the log is checked every 1,000 entries.
+        // A snapshot is due after 16 MiB of raft log. That is typically 30,000 entries, which take a second or two to
+        // apply. The size is checked every 1,000 entries, because a single entry (a gateway's usage report) can be as
+        // large as 1 MiB.
         Self { snapshot_every: 1_000, log_bytes_min: 16 << 20, log_percent_min: 50, keep: 5_000 }
     }
 }

@@ -37,7 +37,8 @@ impl Directory {
         let disk = Disk::new(file_access);
         let storage_error = |source| {
             let directory = path.to_owned();
-            // redb does not pass on the `ErrorKind` of an I/O error, so `disk` is asked too.
+            // redb loses the `ErrorKind` of I/O errors, so `source` alone may not show that the disk is full. `disk`
+            // tracks that separately.
             if disk.is_full() || is_disk_full(&source) {
                 StartError::DiskFull { directory }
             } else {

@@ -1,10 +1,9 @@
-//! Tracks the keep-alives of gateways, in the raft leader's memory only. A gateway sends them to keep its session (its
-//! registration in the cluster) open.
+//! Detects gateways that have stopped sending keep-alives to the raft leader. A gateway sends one each second to keep
+//! its session (its registration in the cluster) open.
 //!
-//! Keep-alives are not replicated, because one per second and gateway is not worth a log entry. So a leader may have
-//! missed keep-alives, and must not end a session for that reason. The session timeout therefore counts from the
-//! beginning of the leader's term, and starts again after the leader itself was paused (a suspended machine, a stopped
-//! process).
+//! Keep-alives are too frequent to replicate, so only the leader's memory holds them. A new leader has therefore missed
+//! the earlier ones, and starts every gateway's timeout at the beginning of its term. The timeouts also restart after
+//! the leader's process was paused, for example on a suspended machine.
 
 use std::collections::HashMap;
 
@@ -22,8 +21,8 @@ pub(crate) struct Sessions(Mutex<Option<LeaderTerm>>);
 #[derive(Debug)]
 struct LeaderTerm {
     term: u64,
-    /// No gateway's timeout starts before this time, because this leader may have missed earlier keep-alives. It is the
-    /// start of its term, or the end of a pause of this process.
+    /// The time since which this raft leader has been able to receive keep-alives: the start of its term, or the moment
+    /// when its process resumed after a pause. A gateway's timeout never starts earlier.
     counting_since: Monotonic,
     /// When this leader last checked for gateways whose keep-alives have stopped.
     checked_at: Monotonic,
@@ -54,7 +53,8 @@ impl Sessions {
         *self.0.lock() = None;
     }
 
-    /// Records a keep-alive of `session` at `now`, received while this member leads in `term`.
+    /// Records that the gateway with this `session` has sent a keep-alive at `now`. `term` is the raft term in which
+    /// this member is the leader.
     pub(crate) fn record_keep_alive(&self, term: u64, session: SessionId, report: &Report, now: Monotonic) {
         let heartbeat = Heartbeat { at: now, report: Some(report.clone()) };
         current(&mut self.0.lock(), term, now).heartbeats.insert(session, heartbeat);

@@ -39,8 +39,9 @@ use crate::store::full_disk::Disk;
 use crate::store::rows::is_unreadable;
 use crate::store::state::{StateFile, View};
 
-/// How long a raft leader tries to reach its quorum after its leader lease has expired. After that, it tells the client
-/// to send the write to another member. A reachable quorum responds within a few heartbeats.
+/// If the raft leader's lease has expired when a write arrives, the leader tries for this long to confirm its
+/// leadership with a quorum. It then tells the client to try another member. A reachable quorum responds within a few
+/// heartbeats.
 const LEASE_CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Access to the metadata through the raft member in this process. Implements [`MetaStore`] and [`Leases`].
@@ -180,8 +181,8 @@ impl LocalMeta {
     /// Whether a quorum responded to this member, the leader, recently.
     fn has_quorum_contact(&self) -> bool {
         let metrics = self.group.metrics().borrow_watched().clone();
-        // The limit is generous because, on a slow network, the last acknowledged heartbeat was sent up to two round
-        // trips ago.
+        // `last_quorum_acked` is the time at which the last acknowledged heartbeat was sent. On a slow network that can
+        // be two round trips ago, so the limit is generous.
         let recent = SESSION_TTL / 2;
         self.is_only_voter() || metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < recent)
     }
@@ -192,8 +193,8 @@ impl LocalMeta {
     /// # Errors
     /// Returns an error if the sessions could not be read or ended. The job's next run tries again.
     pub async fn end_expired_sessions(&self) -> Result<Vec<SessionId>, MetaError> {
-        // Without a quorum, or with a full disk, no keep-alive is accepted, so missing keep-alives do not prove that a
-        // gateway is dead.
+        // This member rejects keep-alives while it has no quorum or its disk is full. It must not end sessions then,
+        // because even healthy gateways would appear silent.
         let accepts_keep_alives = !self.disk.is_full() && self.has_quorum_contact();
         let Some(term) = self.leader_term().filter(|_| accepts_keep_alives) else {
             self.sessions.clear();
@@ -209,8 +210,8 @@ impl LocalMeta {
     }
 }
 
-/// The option for a linearizable read that relies on the raft leader's lease. If the lease is not fresh, leadership is
-/// confirmed by a round of heartbeats.
+/// The openraft option for a linearizable read that needs no network round trip while the leader's lease is valid. If
+/// the lease has expired, the leader first confirms its leadership with heartbeats.
 fn by_lease() -> LinearizerOption {
     LinearizerOption::new(None, true)
 }
@@ -291,8 +292,8 @@ impl Leases for LocalMeta {
     /// it still leads. Otherwise a deposed leader in a network partition would keep telling a gateway that it is
     /// registered, although the new leader has ended that registration.
     async fn keep_alive(&self, session: SessionId, report: &Report) -> Result<Fleet, MetaError> {
-        // With a full disk, this member cannot grant the leases that gateways need to download a blob. It refuses the
-        // keep-alive too, so that the gateway stops relying on this member for leases.
+        // Gateways acquire a lease from this member before they download a blob, and a full disk makes that impossible.
+        // Rejecting the keep-alive too tells the gateway not to wait for leases from this member.
         self.check_disk()?;
         self.confirm_leadership(by_lease()).await?;
         let term = self.leader_term().ok_or(MetaError::NotLeader { leader: None })?;

@@ -1,12 +1,11 @@
 //! Restores a backup: creates a new raft group from a snapshot file that `Admin.Snapshot` returned.
 //!
-//! The result is the data directory of a single member whose log begins behind the snapshot. The rows are loaded when
-//! the member starts, as after a snapshot installation that a crash interrupted. The group gets a new name, so that
-//! members of the old group that still run do not accept its messages.
+//! The result is a data directory for a single member, with the snapshot and an empty log. The member loads the
+//! snapshot when it starts. The group gets a new name, so that surviving members of the old group reject its messages.
 //!
-//! Gateways and clients may remember log indexes and ids that the old group assigned after the snapshot. So the new
-//! group never reuses one of them, not even if the same snapshot is restored twice. It also drops the sessions of
-//! gateways and their download leases.
+//! Gateways and clients may remember log indexes and ids that the old group assigned after the backup. The new group
+//! never reuses these, even if the same backup is restored twice. The sessions of gateways and their download leases
+//! are not restored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -34,14 +33,15 @@ use crate::store::state::AppliedState;
 /// After a restore from a backup, the raft log starts at the index `Unix time in milliseconds × this factor`. No raft
 /// group applies that many commands in a millisecond, so the index is higher than any from before the restore.
 const REVISIONS_PER_MILLISECOND: u64 = 100;
-/// How many raft log indexes a restore from a backup skips if the clock is behind, so that no index is reused. A
-/// cluster applies fewer commands between two backups: this is a thousand a second for a month and a half.
+/// A restore normally derives the first raft log index from the clock. If the clock is behind, it adds this gap to the
+/// backup's last index instead, so that no index is reused. The gap covers a thousand commands a second for a month and
+/// a half after the backup.
 const RESTORE_GAP: u64 = 1 << 32;
 /// How many ids a restore skips for each second of the backup's age, so that no id is assigned twice. No cluster
 /// creates that many registries, upstreams or tokens in a second, on average.
 const IDS_PER_SECOND: u64 = 10;
-/// How many ids a restore skips in addition to `IDS_PER_SECOND` for each second of the backup's age. This margin covers
-/// bursts of new ids, and a clock that is behind.
+/// A fixed number of ids that every restore from a backup skips, so that no id is assigned twice. It is added to the
+/// gap computed from `IDS_PER_SECOND`, as a margin for bursts of new ids and for a clock that is behind.
 const ID_GAP: u64 = 10_000;
 
 /// Why the restore failed.
@@ -126,9 +126,11 @@ fn check(mut rows: Reader) -> io::Result<LogId> {
     Ok(applied)
 }
 
-/// The position at which the raft log begins after a restore from a backup. It is beyond every log index of the old
-/// group. So clients that remember an old index reload everything, and no lease token (a log index) is granted twice.
-/// The position is derived from the clock, so it is also beyond the indexes of earlier restores.
+/// The position at which the raft log begins after a restore from a backup. It is derived from the clock, so it is
+/// beyond every index used before, even by an earlier restore.
+///
+/// Indexes must not repeat, because clients use them to detect changes, and because they serve as the fencing tokens of
+/// leases.
 fn first_position(applied: LogId, now: Timestamp) -> LogId {
     let by_clock = now.0.saturating_mul(REVISIONS_PER_MILLISECOND);
     let is_plausible = by_clock > applied.index.max(RESTORE_GAP);
@@ -139,9 +141,9 @@ fn first_position(applied: LogId, now: Timestamp) -> LogId {
 /// the table.
 fn restored_value(key: &[u8], value: Vec<u8>, now: Timestamp) -> io::Result<Option<Vec<u8>>> {
     match key.first_chunk().and_then(|id| Table::from_id(u16::from_be_bytes(*id))) {
-        // The sessions (registrations) of gateways and their download leases are not restored. A running gateway would
-        // keep its restored session alive. Leases released since the backup would then never end, and would block other
-        // gateways.
+        // Gateway sessions and download leases are not restored. The backup may contain a lease that its gateway has
+        // released since. That gateway would keep the session alive but never release the lease again, which would
+        // block other gateways.
         Some(Table::Sessions | Table::Leases) => Ok(None),
         Some(Table::Counters) => {
             let counters = Counters::decode(&value).map_err(|error| damaged(error.to_string()))?;
@@ -155,8 +157,8 @@ fn restored_value(key: &[u8], value: Vec<u8>, now: Timestamp) -> io::Result<Opti
 /// use outside the metadata: issued JWTs name tokens, claim rules and signing keys by id, image names contain the id of
 /// a registry, and settings contain those of groups and upstreams.
 fn skip_ids(mut counters: Counters, now: Timestamp) -> Counters {
-    // The counters of a cluster that was never configured stay zero, because the first gateway creates the initial
-    // configuration only while `last_registry` is zero.
+    // A backup of a cluster that was never configured keeps its counters at zero. The first gateway creates the initial
+    // configuration only if `last_registry` is zero.
     if counters.last_registry == 0 {
         return counters;
     }

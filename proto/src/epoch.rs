@@ -1,6 +1,8 @@
-//! Counters derived from the raft log index. Revisions and epochs (the revisions of cache invalidations) detect
-//! downloads that began before an invalidation. Fencing tokens detect writes of a gateway that has lost its download
-//! lease.
+//! Three counters that are derived from the raft log index.
+//!
+//! A revision is a point in the history of the metadata. An epoch is the revision at which a cache was last
+//! invalidated, so that downloads from before can be discarded. A fencing token identifies a download lease, so that
+//! writes of a former holder can be refused.
 
 use std::fmt;
 
@@ -34,8 +36,10 @@ pub struct FencingToken(pub u64);
 const PROVISIONAL: u64 = 1 << 63;
 
 impl FencingToken {
-    /// A token for naming an object that is written while the metadata cannot grant leases. It never equals a granted
-    /// token, because those are revisions, which stay below 2^63. `random` distinguishes concurrent writers.
+    /// Makes up a token for the name of a stored object, while the metadata nodes are unavailable and cannot grant a
+    /// real one. `random` distinguishes concurrent writers.
+    ///
+    /// The top bit is set, so the token never equals a real one: those are raft log indexes, which stay below 2^63.
     pub fn provisional(random: u64) -> Self {
         Self(PROVISIONAL | random)
     }

@@ -1,10 +1,12 @@
-//! The one version of everything that is stored: the files of a node, snapshots, and the names of objects in a bucket.
+//! The version of the storage format. A single number covers the files of a metadata node, snapshots, and the object
+//! names in a bucket.
 
 /// The format version that this release writes and reads. Raise it with every change that the previous release cannot
 /// read.
 pub const FORMAT_VERSION: u32 = 2;
 
-/// Stored data has another version than [`FORMAT_VERSION`]. It is refused before anything is written to it.
+/// The error for stored data whose version is not [`FORMAT_VERSION`]. Roadstead does not open such data, and leaves it
+/// unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("it has format {found}, and this release reads only format {FORMAT_VERSION}; nothing in it was changed. {}", self.advice())]
 pub struct OtherFormat {

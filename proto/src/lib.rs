@@ -1,7 +1,8 @@
-//! The values and interfaces that all Roadstead crates share. Nothing here does I/O.
+//! The types and traits that all Roadstead crates share. Nothing here does I/O.
 //!
-//! Values are validated when they are made, so a function that takes a `Tag` or an `UpstreamUrl` need not check it. A
-//! default or the form of a value is defined here; what a command does with it is decided in `roadstead_state`.
+//! Values are validated when they are created, so a function that takes a `Tag` or an `UpstreamUrl` need not check it.
+//! This crate defines the syntax and the defaults of values. The logic that applies commands to the metadata is in
+//! `roadstead_state`.
 
 pub mod cache;
 pub mod certificate_expiry;

@@ -26,9 +26,10 @@ pub const REGISTRIES_PER_GROUP: usize = 1000;
 /// Default size limit in bytes for the configuration of one group (a tenant). It is enough for ten thousand upstreams
 /// with a few rules each, or for fifteen with every field at its maximum.
 pub const CONFIGURATION_PER_GROUP: u64 = 4 << 20;
-/// Largest configuration of all groups together, in bytes. Gateways read it in one message after each change, which
-/// takes one to two seconds at 100 Mbit/s. It is only a quarter of [`RPC_MESSAGE_MAX`], to leave room for changes that
-/// are not checked against this limit, such as new signing keys.
+/// Size limit in bytes for the configuration of all groups (tenants) together. After each change, gateways load the
+/// whole configuration in one message, which takes one to two seconds at this size and 100 Mbit/s.
+///
+/// The limit is only a quarter of [`RPC_MESSAGE_MAX`], because some additions, such as new signing keys, may exceed it.
 pub const CONFIGURATION_MAX: u64 = RPC_MESSAGE_MAX as u64 / 4;
 
 /// Longest wildcard pattern for a JWT claim or a CI project. Project paths and Git references are limited to the same
@@ -38,11 +39,11 @@ pub const PATTERN_MAX: usize = 255;
 pub const RULES_MAX: usize = 50;
 /// Most image rules (such as allow, deny or pin) that one virtual registry may have. Each is evaluated on every pull.
 pub const REGISTRY_RULES_MAX: usize = 128;
-/// Longest delay of a cooldown rule, which holds new digests of a tag back. The history of each tag must reach back
-/// this far.
+/// Longest delay that a cooldown rule may have. When a tag moves to a new digest, such a rule keeps serving the old
+/// digest for that delay. So the earlier digests of each tag must be remembered for this long.
 pub const COOLDOWN_MAX: Duration = Duration::from_hours(30 * 24);
-/// Longest text in an image rule: the reason that users see, or the image to use instead. It is enough for a host, a
-/// repository and a tag, or for a line on a terminal.
+/// Length limit for two texts of a rule that restricts pulls: the reason shown to users, and the suggested replacement
+/// image. It is enough for a full image reference, or for one line of explanation.
 pub const RULE_NOTE_MAX: usize = 512;
 /// Longest URL of an identity provider, its keys or a GitLab instance.
 pub const WEB_URL_MAX: usize = 255;
@@ -62,40 +63,44 @@ pub const REQUESTS_PER_CLIENT: usize = 10_000;
 /// Most rows that one raft command examines when a large removal is split into several commands. Each then takes only a
 /// few milliseconds on every raft member, and other commands can run in between.
 pub const REMOVAL_STEP: usize = 1000;
-/// Minimum time between two updates of an image's last-use time. The interval is shorter if the store keeps unused
-/// images only briefly. One update writes about twenty small rows, and cleanup policies only need a precision of days.
+/// An image's last-use time is updated at most once in this interval, because each update writes about twenty rows, and
+/// cleanup policies only count days. A shorter interval is used if the store evicts unused images quickly.
 pub const LAST_USED_INTERVAL: Duration = Duration::from_hours(1);
-/// A gateway's usage report updates the last-use time in at most this many rows. That takes some tens of milliseconds
-/// on every raft member. The remaining rows are written with the next report.
+/// Most metadata rows whose last-use time is updated when a gateway reports its recent pulls. Updating that many takes
+/// tens of milliseconds on every raft member. The remaining rows are updated with the next report.
 pub const LAST_USED_ROWS_PER_REPORT: usize = 20_000;
 /// How long a JWT signing key is kept after it has stopped signing new tokens. Tokens that it signed live for an hour
 /// at most.
 pub const SIGNING_KEY_KEPT: Duration = Duration::from_hours(24);
-/// Most index rows that one query for cache entries examines. This bounds the time of a search without results, and is
-/// further than anyone pages by hand. GitLab stops at 50,000.
+/// Most rows that one listing or search of cache entries examines. This bounds the time of a search that finds nothing.
+/// Nobody pages through that many entries by hand; GitLab's own limit is 50,000.
 pub const ENTRIES_SCAN_MAX: usize = 100_000;
 
-/// The daily limit on rows in the per-image statistics. A row takes some 150 bytes. There is one row for each
-/// combination of image, tag and account. One group gets at most half of the rows, which is enough for a hundred
-/// projects with a hundred images each. Further pulls are summed in one row per registry.
+/// Most rows that the per-image statistics may add per day. There is one row of about 150 bytes for each combination of
+/// image, tag and account. Pulls beyond the limit are summed in one row per registry.
+///
+/// One group (tenant) may use half of the rows, which is enough for 100 projects with 100 images each.
 pub const IMAGE_ROWS_MAX: u64 = 20_000;
-/// The daily limit on rows for each kind of statistic, except the per-image one. The kinds are the totals by registry
-/// and upstream, the counts by account, the counts by rule, and the refused images. One group gets at most half of the
-/// rows. Further counts are recorded without their upstream, account or rule.
+/// Most rows that each of these statistics may add per day: totals, downloads by account, refusals by rule, and refused
+/// images. One group (tenant) may use half of the rows. Beyond the limit, requests are still counted, but not broken
+/// down by upstream, account or rule.
 pub const SERIES_ROWS_MAX: u64 = 5000;
-/// How many days statistics are kept by day, so that yearly use is visible.
+/// How many days the daily statistics are kept. More than a year, so that an image that is pulled once a year still
+/// appears.
 pub const STATISTICS_KEPT_DAYS: u32 = 400;
-/// How many days statistics are kept by half hour, so that the previous month is complete.
+/// How many days the half-hourly statistics are kept. That is enough to report on the whole previous month at the start
+/// of a new one.
 pub const HALF_HOURS_KEPT_DAYS: u32 = 40;
-/// A query of the statistics by image reads whole days, and stops after the day in which it reaches this many rows.
-/// That is ten days of a group at its row limit, or a year for most installations.
+/// Limits the rows that one query of the per-image statistics reads. After reaching the limit, the query finishes the
+/// current day and stops. The limit covers a year in most installations, and ten days for a group that writes the most
+/// rows allowed.
 pub const IMAGE_SCAN_MAX: usize = 100_000;
-/// A query of the half-hourly statistics reads whole days, and stops after the day in which it reaches this many rows
-/// and half-hour values. That covers all 40 stored days for 500 busy combinations of registry and upstream.
+/// Limits the work of one query of the half-hourly statistics. Each row and each half-hour value in it counts as one.
+/// After reaching the limit, the query finishes the current day and stops. The limit covers all 40 stored days for 500
+/// busy pairs of registry and upstream.
 pub const SERIES_SCAN_MAX: usize = 1_000_000;
-/// Most result rows in a node's response to a statistics query. The limit is high enough for a report to read a week in
-/// one page, because each further page repeats the scan. A row has less than 1 KB, so a page fits into
-/// [`RPC_MESSAGE_MAX`].
+/// Most rows in one page of statistics from a metadata node. Each page scans the data again, so the limit is high
+/// enough for a weekly report to need only one page. A row has less than 1 KB, so a page fits into [`RPC_MESSAGE_MAX`].
 pub const STATISTICS_SUMS_MAX: u64 = 40_000;
 /// Most rows of statistics in an answer of the API: some 3 MB of JSON. A spreadsheet export takes a few pages.
 pub const STATISTICS_PER_PAGE_MAX: u64 = 10_000;
@@ -114,9 +119,9 @@ pub const SCAN_TIMEOUT: Duration = Duration::from_secs(10);
 pub const SAME_PULL: Duration = Duration::from_mins(1);
 /// How far back failed pulls are searched, when they are listed or a pull is diagnosed.
 pub const FAILURES_SHOWN_FOR: Duration = Duration::from_hours(24);
-/// Up to this age, a failed request counts as recent. Diagnoses count recent failures by cause. A client may also fall
-/// back from Roadstead to another registry, and print only that registry's error. A diagnosis then suggests a recent
-/// failure as the real cause.
+/// A failed request counts as recent up to this age. When a user asks why a pull failed, the answer counts the recent
+/// failures by cause. It may also suggest one of them as the real cause, if the user's error message comes from a
+/// fallback registry.
 pub const RECENT_FAILURE_AGE: Duration = Duration::from_hours(1);
 
 /// Largest manifest, cached or passed through. The spec asks registries to accept at least 4 MiB, and common registries
@@ -149,19 +154,19 @@ pub const CHUNK_BYTES: u64 = 4 * 1024 * 1024;
 /// Memory in which one running download may buffer its bytes before it switches to a temporary file. So small layers
 /// need no such file.
 pub const SPOOL_MEMORY_PER_DOWNLOAD: u64 = 4 * 1024 * 1024;
-/// No prefetch starts while this many downloads are running, prefetches included. That is about what ten machines pull
-/// at once. Above it, the bandwidth is reserved for pulls.
+/// A prefetch (the download of a layer before any client requests it) starts only while fewer downloads than this are
+/// running. That leaves the bandwidth of a busy gateway to pulls. Ten pulling machines cause about this many downloads.
 pub const PREFETCH_BUSY: usize = 32;
-/// Most downloads that one client may have running from one upstream registry, so that a stalled upstream leaves
-/// capacity for the others.
+/// Most concurrent downloads for one client from one upstream registry. If that upstream stalls, the client can still
+/// download from other upstreams.
 pub const DOWNLOADS_OF_A_SOURCE_MAX: usize = 96;
 
-/// The default for the space that must stay free on the data disk. With less, no more content is stored. The metadata
-/// is on the same disk and stops at its first failed write. Its log and a new snapshot beside the old one take some
-/// dozens of MiB.
+/// By default, no more content is cached when less than this is free on the data disk. The reserve protects the
+/// metadata store, which shares the disk and stops if a write fails. The store needs some dozens of MiB for its raft
+/// log and for writing a new snapshot.
 pub const MIN_FREE_SPACE_DEFAULT: u64 = 512 * 1024 * 1024;
 
-/// Default size of the memory tier for blobs.
+/// Default size in bytes of the in-memory cache for blobs.
 pub const BLOB_MEMORY_DEFAULT: u64 = 256 * 1024 * 1024;
 
 /// Timeout for TCP and TLS connects to an upstream or a bucket: longer than one lost SYN (3 s), shorter than client
@@ -179,9 +184,9 @@ pub const CONNECTION_TESTS_OF_A_GROUP_MAX: usize = 4;
 /// Most `WWW-Authenticate` challenges that a gateway caches, one per repository of an upstream. Other in-memory caches
 /// with entries of a few hundred bytes use this limit too.
 pub const TOKENS_IN_MEMORY: u64 = 10_000;
-/// Memory for cached bearer tokens of upstreams, one per (realm, service, scope, identity): enough for 10,000 tokens of
-/// 3 KiB. The tokens that Roadstead issues get the same amount. The limit is in bytes, because the upstream decides how
-/// long a token is, up to 256 KiB.
+/// Size limit in bytes of the cache for upstreams' bearer tokens: enough for 10,000 tokens of 3 KiB. The cache for the
+/// tokens that Roadstead issues has the same limit. Bytes are counted and not tokens, because an upstream's token may
+/// have up to 256 KiB.
 pub const TOKENS_MEMORY: u64 = 32 * 1024 * 1024;
 /// Pause before a broken download is first resumed; doubles each time.
 pub const RESUME_BACKOFF: Duration = Duration::from_millis(100);
@@ -196,8 +201,8 @@ pub const EXPIRY_WARNING_DAYS: i64 = 30;
 /// How long a negative answer is cached: an upstream does not have an image, no tag points to a manifest, or GitLab
 /// does not know a job token. A burst of jobs then causes one request, and a newly pushed image is still found soon.
 pub const NOT_HERE_TTL: Duration = Duration::from_secs(10);
-/// How long cached lists of tags or referrers, and tags of signatures, count as fresh. A job that polls them causes one
-/// upstream request a minute, and a pushed tag or signature shows up within a minute.
+/// How long a cached tag list, referrers list or signature tag (`sha256-<hex>.sig`) is fresh. A job that polls one of
+/// them causes one upstream request a minute, and sees a newly pushed tag or signature within a minute.
 pub const LIST_VALIDITY: Duration = Duration::from_mins(1);
 /// Time limit of a list of tags or referrers, all pages together: less than the minute after which proxies give up.
 pub const LIST_TIMEOUT: Duration = Duration::from_secs(45);
@@ -209,11 +214,11 @@ pub const FAULT_TTL: Duration = Duration::from_secs(5);
 pub const NEGATIVE_ANSWERS_MAX: u64 = 10_000;
 /// The window of Docker Hub's pull limit. It is assumed if the rate limit headers of an upstream state none.
 pub const RATE_WINDOW_DEFAULT: Duration = Duration::from_hours(6);
-/// Longest accepted `Retry-After` or rate limit window of an upstream. Without a limit, one wrong answer would disable
-/// an upstream, or stretch the validity of its tags, forever.
+/// Upper limit for the `Retry-After` and the rate limit window that an upstream reports. Without it, one absurd value
+/// could pause requests to the upstream forever, or keep its cached tags from being revalidated.
 pub const RATE_WINDOW_MAX: Duration = Duration::from_hours(24);
-/// `Retry-After` on 503 and 504 if the upstream sent none. Also the first pause of an upstream's circuit breaker, which
-/// doubles each time.
+/// The `Retry-After` that Roadstead sends with a 503 or 504 if the upstream supplied none. It is also how long an
+/// upstream's circuit breaker stays open the first time; each further opening doubles that time.
 pub const RETRY_AFTER_DEFAULT: Duration = Duration::from_secs(5);
 
 /// A gateway tracks rate limits and circuit breakers for each combination of upstream registry and credentials. It
@@ -222,8 +227,8 @@ pub const SOURCES_IN_MEMORY: u64 = 10_000;
 /// Consecutive faults that open an upstream's circuit breaker. One pull retries three to five times by itself, so with
 /// a lower number a single client could open it.
 pub const BREAKER_FAULTS: u32 = 5;
-/// Longest `Retry-After` that a circuit breaker obeys. One probe an hour is no load for the upstream, and detects early
-/// that a rate limit was raised.
+/// A circuit breaker waits at most this long before it probes an upstream again, even if the upstream's `Retry-After`
+/// is longer. One request an hour does no harm, and notices if the rate limit was lifted early.
 pub const BREAKER_RETRY_AFTER_MAX: Duration = Duration::from_hours(1);
 
 /// How long a gateway's stream of metadata changes may be silent before it counts as broken. That is six of the node's
@@ -238,21 +243,23 @@ pub const RPC_PING_EVERY: Duration = Duration::from_secs(2);
 pub const RPC_PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long calls in progress may take to finish when a server stops, or when its certificate is no longer valid.
 pub const RPC_DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time limit for a call between two nodes that needs no quorum. It also applies to an append with entries: openraft's
-/// own limit is that of a heartbeat, which is shorter than an fsync on a busy disk, so the same entries would be sent
-/// again and again.
+/// Time limit for a direct call from one raft member to another.
+///
+/// It also replaces openraft's time limit for appending log entries. That limit is the heartbeat interval, which is
+/// shorter than an fsync on a busy disk. With it, the append would time out and be repeated endlessly.
 pub const NODE_CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for the next chunk of a backup that a node sends.
 pub const BACKUP_SILENCE_MAX: Duration = Duration::from_mins(1);
-/// Largest message between nodes and gateways, in bytes: a configuration of thousands of registries, or a batch of the
-/// raft log (1 MiB of entries, and at least one entry, with up to all children of a manifest).
+/// Size limit in bytes for a message between metadata nodes and gateways. It must fit a configuration with thousands of
+/// registries. It must also fit a batch of raft log entries: normally 1 MiB, but more if one entry lists all layers of
+/// a huge manifest.
 pub const RPC_MESSAGE_MAX: usize = 64 << 20;
-/// Flow-control window of one stream between gateways: 1 Gbit/s at 30 ms.
+/// HTTP/2 flow-control window of one gRPC stream, in bytes. It allows 1 Gbit/s at a round-trip time of 30 ms.
 pub const RPC_STREAM_WINDOW: u32 = 4 << 20;
 /// HTTP/2 flow-control window of a whole gRPC connection, in bytes.
 pub const RPC_CONNECTION_WINDOW: u32 = 16 << 20;
-/// How long a call to the metadata leader may take, retries included: longer than one election, so that most calls made
-/// during one succeed.
+/// Time limit, retries included, for a call to the raft leader. It is longer than a leader election takes, so that most
+/// calls survive a change of leader.
 pub const META_LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit, retries included, for a metadata call that any raft member can answer. It is short, because a pull waits
 /// for the call.
@@ -267,13 +274,15 @@ pub const META_HEDGES_MAX: usize = 8;
 pub const META_RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Longest pause before the metadata nodes are asked again.
 pub const META_RETRY_PAUSE_MAX: Duration = Duration::from_millis(400);
-/// Lifetime of issued JWTs. Docker requests a new one by itself. This also bounds the delay of a revocation: while a
-/// gateway is disconnected from the metadata, it still accepts the JWTs of a revoked token.
+/// Lifetime of the JWTs that Roadstead issues in exchange for an access token. Docker renews them by itself.
+///
+/// A gateway without a connection to the metadata nodes does not learn that an access token was revoked. It then
+/// accepts that token's JWTs for at most this long.
 pub const JWT_LIFETIME: Duration = Duration::from_mins(5);
 /// Lifetime of login tokens: JWTs that clients present as a password. Docker keeps a password until its pull ends.
 pub const LOGIN_TOKEN_LIFETIME: Duration = Duration::from_hours(1);
-/// Largest tolerated difference from a clock outside the cluster: that of the issuer of a JWT, or the reference clock
-/// that confirms the local time.
+/// How far an external clock may differ from the local one. This applies to the times in a JWT, and to checking the
+/// local time against the clock of a bucket or an upstream.
 pub const CLOCK_LEEWAY: Duration = Duration::from_mins(1);
 /// Allowance for a machine whose clock is wrong. New certificates are backdated by this time, and a backup that is
 /// dated further in the future is ignored.
@@ -305,8 +314,8 @@ pub const SLOW_CHECK_EVERY: Duration = Duration::from_mins(10);
 pub const WORK_RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// Upper limit of the back-off for failed background work. The pause grows with each failure.
 pub const WORK_RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
-/// After a background fetch from an upstream has failed, requests do not trigger it again for this long. This applies
-/// to prefetches, shared layers and tag lists.
+/// After a background fetch from an upstream has failed, it is not tried again for this long. Such fetches download
+/// layers in advance, cache a layer for a second upstream, or list tags.
 pub const REFETCH_PAUSE: Duration = Duration::from_mins(1);
 /// How long to wait before using a bucket again after it has stalled, refused a write, or failed a check.
 pub const BUCKET_RETRY_PAUSE: Duration = Duration::from_secs(10);

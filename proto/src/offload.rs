@@ -17,8 +17,9 @@ pub fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> 
     tokio::task::spawn_blocking(work)
 }
 
-/// The replacement of the thread pool in simulations. Work runs as a task of the caller's runtime, in one step after a
-/// random delay. If the runtime ends first, as in a simulated crash, the work never runs.
+/// Replaces the blocking thread pool in deterministic simulation tests. Each piece of work becomes an async task that
+/// sleeps for a random time and then runs the work. If the runtime ends first, as in a simulated crash, the work never
+/// runs.
 #[cfg(feature = "simulation")]
 mod simulated {
     use std::cell::Cell;

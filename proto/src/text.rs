@@ -32,11 +32,11 @@ pub fn is_deceptive(char: char) -> bool {
         || matches!(char, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
 }
 
-/// Quotes a value as one word of a printed command, so that the command can be pasted into a shell.
+/// Quotes a value as one shell word, for a command that a message suggests to the user.
 ///
-/// Single quotes, backticks and backslashes are written as octal escapes for `printf`. Ordinary escapes would not
-/// survive: a JSON log changes them, and messages enclose commands in backticks. A leading `-` gets `./` in front, so
-/// that the value is not taken for an option.
+/// A value with a single quote, backtick or backslash is written as `"$(printf '…')"` with octal escapes. Ordinary
+/// shell quoting would be garbled by a JSON log, or by the backticks around the command. A leading `-` gets `./` in
+/// front, so that the value is not taken for an option.
 pub fn shell_word(value: impl Display) -> String {
     let text = value.to_string();
     let text = if text.starts_with('-') { format!("./{text}") } else { text };
@@ -133,7 +133,7 @@ pub fn sentence(text: &str) -> String {
     if text.is_empty() || text.ends_with(['.', '?', '…']) { text } else { text + "." }
 }
 
-/// The first characters of a request ID, or of a digest without its algorithm.
+/// Shortens a request id or a digest to its first 12 characters. A prefix such as `sha256:` is removed first.
 pub fn short_id(id: &str) -> String {
     id.rsplit(':').next().unwrap_or(id).chars().take(12).collect()
 }

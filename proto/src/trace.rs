@@ -129,7 +129,8 @@ pub struct Trace(Arc<SharedTrace>);
 #[derive(Debug)]
 struct SharedTrace {
     began: Instant,
-    /// The span of the whole request, and its parent. `None` without an exporter.
+    /// The context of the request's root span, and the id of the caller's span if there is one. `None` if no exporter
+    /// is set.
     root: Option<(TraceContext, Option<u64>)>,
     state: Mutex<TraceState>,
 }
@@ -152,8 +153,8 @@ pub struct Scope {
 }
 
 impl Trace {
-    /// Starts the trace of a client's request. `None` if the sampler does not choose it, or if no exporter is set. In
-    /// the latter case `parent` is not called.
+    /// Starts the trace of a client's request, if an exporter is set and its sampler selects the request. `parent`
+    /// supplies the client's `traceparent`, and is not called without an exporter.
     pub fn if_sampled(began: Instant, parent: impl FnOnce() -> Option<TraceContext>) -> Option<Self> {
         let exporter = EXPORTER.get()?;
         let parent = parent();
@@ -161,7 +162,8 @@ impl Trace {
         exporter.is_sampled(trace, parent).then(|| Self::new(began, || (trace, parent, true)))
     }
 
-    /// Starts the trace of a client's request, for the case that the sampler has not chosen it.
+    /// Starts the trace of a client's request that was not selected for sampling. Such a trace can still be exported at
+    /// its end, for example if the request fails.
     pub fn unsampled(began: Instant, parent: impl FnOnce() -> Option<TraceContext>) -> Self {
         Self::new(began, || {
             let parent = parent();
@@ -268,7 +270,7 @@ pub fn in_background<F: Future>(work: F) -> TaskLocalFuture<Option<Scope>, F> {
     CURRENT.scope(scope.map(|scope| Scope { has_steps: false, ..scope }), work)
 }
 
-/// A running span. It ends when it is dropped, and counts as failed unless [`Span::end`] says otherwise.
+/// A running span. Call [`Span::end`] to set its result. A span that is dropped without that call ends as failed.
 #[derive(Debug, Default)]
 #[must_use]
 pub struct Span(Option<Box<(Trace, SpanRecord)>>);

@@ -90,9 +90,11 @@ pub trait BlobStore: fmt::Debug + Send + Sync + 'static {
     /// may not appear.
     fn list(&self, scope: ListingScope) -> BoxStream<'static, Result<ListedObject, StorageError>>;
 
-    /// Aborts the multipart uploads that began before `begun_before` and have not ended, and returns their number. A
-    /// bucket keeps the parts of a killed gateway's uploads, and charges for them, until they are aborted. Stores that
-    /// remove such parts themselves return 0. Also removes other incomplete files of that age, without counting them.
+    /// Aborts the unfinished multipart uploads that began before `begun_before`, and returns their number. Also removes
+    /// other incomplete files of that age, without counting them.
+    ///
+    /// A gateway that is killed leaves such uploads, and a bucket charges for their parts until they are aborted.
+    /// Returns 0 if the store cleans them up itself.
     async fn abort_uploads(&self, begun_before: Timestamp) -> Result<u64, StorageError> {
         let _ = begun_before;
         Ok(0)
@@ -146,8 +148,8 @@ pub struct ListedObject {
 pub enum PutPart {
     /// The content of the object.
     Object,
-    /// The checksums of a large object. They are written first and removed last, so they may exist alone. `delete` of
-    /// their key removes them.
+    /// The checksums file of a large object. It is written before the content and deleted after it, so a listing may
+    /// show it without the content. Deleting the object's key removes this file too.
     Checksums,
 }
 
@@ -180,10 +182,11 @@ pub struct PutBody {
 }
 
 impl PutBody {
-    /// A body whose producer verifies the digest: the stream ends in `Ok` only if it matches, and in an error
-    /// otherwise. The store does not hash it again, because SHA-256 is by far the most expensive step per byte. If the
-    /// error is the producer's `DigestMismatch`, the put fails with
+    /// Creates a body from a stream that verifies the digest itself. On a mismatch, the stream must end with an error.
+    /// If that error is a `DigestMismatch`, the put fails with
     /// [`StorageErrorKind::Rejected`](crate::error::StorageErrorKind::Rejected).
+    ///
+    /// The store does not hash the bytes again, because SHA-256 is by far the most expensive step of a put.
     pub fn verified(stream: BodyStream) -> Self {
         Self { stream, size: None }
     }

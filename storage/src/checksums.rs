@@ -1,16 +1,15 @@
-//! The checksums of a large object: one per block, so that any block can be checked without reading the rest. They are keyed
-//! BLAKE3 hashes, so a program that can write to the store, but has no key, cannot create them for other content.
+//! Checksums for each 256 KiB block ([`BLOCK_BYTES`]) of a large object. They let a reader verify part of the object,
+//! whereas the digest can only verify all of it. They are keyed BLAKE3 hashes, so write access to the store is not
+//! enough to forge them.
 //!
-//! A block has [`BLOCK_BYTES`], a sixteenth of a chunk. Chunks are loaded and cached; blocks are
-//! checked. With one checksum per chunk, a reader without memory for a whole chunk would
-//! have to read 4 MiB for every 256 KiB that it returns. With one per block it reads only what it returns.
-//! The cost is 16 bytes per 256 KiB: 320 KiB for a 5 GiB blob.
+//! Blocks are much smaller than the 4 MiB chunks in which objects are cached. So a reader that is short of memory can
+//! read and verify just the block that it needs. The checksums take 16 bytes per block, or 320 KiB for a 5 GiB blob.
 //!
-//! The stored form is the checksum of each block, followed by a tag: a hash, with a second key, of the object's digest, its
-//! size and those checksums. The tag binds each block to its object and its position.
+//! The stored file has the checksums of all blocks, followed by an authentication tag. The tag is a hash, with a second
+//! key, of the object's digest, its size and the checksums. So checksums cannot be reordered, or moved to another
+//! object.
 //!
-//! The digest cannot verify a single block, because it needs the whole blob. Missing checksums are never an error: the
-//! blob is then read once, compared with its digest, and gets new ones.
+//! If the checksums are missing, the blob is read once and verified against its digest, and they are created again.
 
 use bytes::Bytes;
 use roadstead_proto::image::digest::Digest;
@@ -118,10 +117,12 @@ impl Checksums {
         [blocks, self.key.tag(digest, self.size, blocks).as_bytes()].concat().into()
     }
 
-    /// Decodes the stored checksums of the object with this digest and size. `None` unless one of the keys has created them.
+    /// Decodes the stored checksums of the object with this digest and size. Returns `None` if they cannot be
+    /// authenticated with any of `keys`.
     pub(crate) fn decode(stored: &[u8], keys: &ChecksumKeys, digest: &Digest, size: u64) -> Option<Self> {
         let (blocks, tag) = stored.split_last_chunk::<{ blake3::OUT_LEN }>()?;
-        // `blake3::Hash` compares in constant time, so the timing reveals nothing about the expected tag.
+        // `tag` is the MAC at the end of the stored checksums. `blake3::Hash` compares in constant time, so the timing
+        // reveals nothing about the correct MAC.
         let key = *keys.0.iter().find(|key| key.tag(digest, size, blocks) == *tag)?;
         Some(Self { key, size, blocks: blocks.as_chunks().0.into() })
     }

@@ -13,10 +13,10 @@ use crate::cloud::ca_file::CaFile;
 /// Default memory for reads in progress, in addition to the in-memory cache. It is enough for about 500 stalled clients
 /// that each hold a 256 KiB block, or for a dozen long uncached reads at full speed.
 const READER_MEMORY_DEFAULT: u64 = 192 * 1024 * 1024;
-/// The least memory that may be configured for reads in progress. With less, not even one 4 MiB chunk of a blob could
-/// be loaded, held and returned.
+/// The smallest allowed memory limit for reads in progress. The limit is split into four budgets, and with less, they
+/// would be too small for a 4 MiB chunk of a blob.
 const READER_MEMORY_MIN: u64 = 4 * CHUNK_BYTES;
-/// Memory for checksums that is always available. Covers 16 GiB of content.
+/// The minimum size in bytes of the in-memory cache for block checksums. It holds the checksums of 16 GiB of blobs.
 pub(crate) const CHECKSUM_MEMORY_MIN: u64 = 1024 * 1024;
 /// Memory for parts that are being uploaded: eight cloud uploads at once, or dozens of local ones.
 const UPLOAD_MEMORY_DEFAULT: u64 = 64 * 1024 * 1024;
@@ -26,7 +26,8 @@ const UPLOAD_MEMORY_DEFAULT: u64 = 64 * 1024 * 1024;
 pub struct Config {
     /// Where objects are stored.
     pub backend: Backend,
-    /// Memory for cached chunks and checksums, in bytes. Zero caches no chunks, and 1 MiB of checksums.
+    /// Size in bytes of the in-memory cache for blob chunks and their checksums. With zero, no chunks are cached, but 1
+    /// MiB is still used for checksums.
     pub memory_bytes: u64,
     /// Memory in bytes for all reads in progress together, in addition to the cache. It does not grow with the number
     /// of readers.
@@ -186,9 +187,9 @@ impl Config {
         }
     }
 
-    /// The memory for cached checksums: a sixteenth of `memory_bytes`. One byte of checksums covers 16 KiB of content,
-    /// so they cover about 1,000 times as much content as fits in memory. There is always a minimum, because partial
-    /// reads are too expensive without checksums.
+    /// The size of the in-memory cache for block checksums: a sixteenth of `memory_bytes`. That covers about 1,000
+    /// times `memory_bytes` of blob content. The size has a minimum, because reading part of a blob is expensive if its
+    /// checksums are not cached.
     pub(crate) fn checksum_bytes(&self) -> u64 {
         (self.memory_bytes / 16).max(CHECKSUM_MEMORY_MIN)
     }

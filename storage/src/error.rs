@@ -1,9 +1,10 @@
 //! Errors of storage operations.
 //!
-//! Three results are easily confused and must be kept apart: "the object does not exist"
-//! ([`StorageErrorKind::NotFound`], a miss), "the store refused the request" ([`StorageErrorKind::Rejected`]) and "the
-//! store is unavailable" ([`StorageErrorKind::Unavailable`]). Only the first, and damage, say that the object is lost. During
-//! an outage a pull gets its content from the upstream, and the object is used again afterwards.
+//! Callers must keep three results apart: the object does not exist ([`StorageErrorKind::NotFound`]), the store refused
+//! the request ([`StorageErrorKind::Rejected`]), and the store is unavailable ([`StorageErrorKind::Unavailable`]).
+//!
+//! Only `NotFound` and `Corrupt` mean that the object is lost. During an outage, a pull gets its content from the
+//! upstream, but the stored object is used again afterwards.
 
 use std::fmt;
 use std::sync::Arc;
@@ -189,7 +190,8 @@ impl StorageError {
         }
     }
 
-    /// Whether the cache lacks the object, so that it has to be fetched again. This is false for every other error.
+    /// Whether the object is missing or damaged, so that it has to be downloaded again. An outage or a refused request
+    /// is not a miss.
     pub fn is_miss(&self) -> bool {
         matches!(self.kind(), StorageErrorKind::NotFound | StorageErrorKind::Corrupt)
     }
@@ -237,8 +239,8 @@ fn find_mismatch(error: &(dyn std::error::Error + 'static)) -> Option<Box<Digest
     })
 }
 
-/// The error that waiting callers get if their task was aborted. It is reported as an outage, so that they do not
-/// conclude that the object is missing.
+/// The error for callers that wait for a storage task, if that task is aborted or panics. It is reported as
+/// `Unavailable`, so that the callers do not conclude that the object is missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the task was aborted: the process is stopping, or the task panicked")]
 pub(crate) struct TaskAborted;

@@ -32,7 +32,8 @@ pub struct MeteredStore {
 }
 
 impl MeteredStore {
-    /// Wraps `inner`. Its metrics have the label `tier`.
+    /// Wraps `inner` to record its metrics. `tier`, such as `"object"`, is the label value that tells them apart from
+    /// those of other storage layers.
     pub fn new(inner: Arc<dyn BlobStore>, tier: &'static str, meter: &Meter) -> Self {
         Self { inner, tier, metrics: TierMetrics::new(meter, tier) }
     }

@@ -45,7 +45,7 @@ const MEMORY: Metric =
 
 struct Metric {
     name: &'static str,
-    /// Empty for a plain number.
+    /// The unit of the metric. Empty if the metric is a plain count.
     unit: &'static str,
     help: &'static str,
 }
@@ -133,7 +133,8 @@ pub(crate) enum Lookup {
     File,
     /// There was no memory to hold a whole 4 MiB chunk, so only one 256 KiB block of it was read.
     Block,
-    /// The memory budget for unsent blocks was used up, so the consumer got a small copy instead of a whole block.
+    /// Too much memory was held by blocks that wait to be sent to clients. So the read returned a 32 KiB copy instead
+    /// of a whole 256 KiB block.
     Squeezed,
 }
 

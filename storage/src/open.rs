@@ -128,9 +128,10 @@ async fn open_backend(config: &Config, keys: &ChecksumKeys, meter: &Meter) -> Re
     }
 }
 
-/// Opens the bucket of another region for reading, which needs only read credentials. Sends no request yet, so that a
-/// start does not depend on that bucket. Its reads are not cached, because the blobs are copied to this region and
-/// cached from there.
+/// Opens the bucket of another region, with read-only access. No request is sent yet, so the gateway can start while
+/// that bucket is down.
+///
+/// The store gets no caches. A blob that is read from it is copied to this region's store, which has its own caches.
 pub fn open_for_reading(cloud: &Cloud, keys: &ChecksumKeys, meter: &Meter) -> Result<Arc<dyn BlobStore>, OpenError> {
     Ok(region_stack(
         ObjectTier::for_reading(connect(cloud)?, keys, object::Options::cloud(0, CHECKSUM_MEMORY_MIN)),
@@ -160,8 +161,9 @@ fn region_stack(objects: ObjectTier, meter: &Meter) -> Arc<dyn BlobStore> {
     Arc::new(MeteredStore::new(Arc::new(objects), "region", meter))
 }
 
-/// Opens a bucket. If it is unavailable, this succeeds too, and the checks are repeated in the background. It fails
-/// only if a response shows a wrong setting or an unusable store.
+/// Opens a bucket, and checks its format version and capabilities. Fails if the checks show a wrong setting or an
+/// unusable store. If the bucket is merely unreachable, this returns `Ok`, and the checks are repeated in the
+/// background.
 async fn open_bucket(
     cloud: &Cloud,
     keys: &ChecksumKeys,

@@ -161,8 +161,8 @@ pub(crate) fn parse_backup_part(path: &Path) -> Option<BackupPart> {
 /// The folder that records the ids of running multipart uploads, one file for each.
 pub(crate) const UPLOADS: &str = "uploads";
 
-/// The path of the record of a running multipart upload. It contains a hash of the upload's id, because a key can have
-/// two uploads if the first could not be aborted.
+/// The path of the file that records a running multipart upload. The path includes a hash of the upload's id, because
+/// one key can have two uploads: a new one, and an old one whose abort failed.
 pub(crate) fn upload_path(key: &ObjectKey, id: &str) -> Path {
     let id = Digest::sha256(id.as_bytes()).hex();
     Path::from(format!("{UPLOADS}/{}/{}", object_path(key), &id[..16]))
@@ -222,7 +222,7 @@ pub(crate) fn parse_file(algorithm: Algorithm, file: &str) -> Option<(ObjectKey,
     let (hex, token) = name.split_once('.')?;
     let digest = Digest::from_hash(algorithm, &decode_hex(hex)?)?;
     let number: u64 = token.parse().ok()?;
-    // Each key has exactly one name: `+1` and `01` parse as numbers but are never written.
+    // Numbers such as `+1` or `01` are rejected although they parse, so that each key has exactly one file name.
     (number.to_string() == token).then_some((ObjectKey { digest, token: FencingToken(number) }, part))
 }
 

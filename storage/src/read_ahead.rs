@@ -1,4 +1,4 @@
-//! Reads ranges of an object ahead of one reader, each in a task of its own.
+//! Read-ahead for one reader of an object: the next byte ranges are fetched concurrently, each in its own task.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -16,11 +16,11 @@ use tokio::time::{Instant, timeout};
 
 use crate::memory_use::read_budget::ReadBudgetShare;
 
-/// A byte range is requested again if it takes this many times as long as the median of the other ranges in the queue.
-/// Its connection has then probably lost packets early, and would stay slow.
+/// A range request is restarted if it takes this many times as long as the median of the other queued ranges. Such a
+/// request has probably suffered packet loss, and its TCP connection would stay slow.
 const LAG_FACTOR: u32 = 3;
-/// The interval of the check for range requests that are much slower than the others. A request that lags by less than
-/// this is not worth a new connection.
+/// How often range requests are checked for one that lags far behind the others and should be restarted. Checking more
+/// often would not help, because a shorter lag is not worth a new connection.
 const LAG_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// Bytes in order. The stream ends after an error.
@@ -52,9 +52,10 @@ pub struct RangeRead {
 }
 
 impl RangeRead {
-    /// Reads the range `rest` from `source`, passes its bytes to `take`, and advances `rest.start`. If the consumer
-    /// signals that this read is too slow, the remainder is requested again. `rest` is not empty afterwards if the
-    /// source ends early.
+    /// Reads the range `rest` from `source`, and passes the bytes to `take`. `rest` shrinks as bytes arrive, so
+    /// afterwards it holds what the source did not deliver.
+    ///
+    /// If the consumer signals that the read is too slow, the request is dropped, and the remainder is requested again.
     pub async fn run<E>(
         &self,
         source: &dyn RangeSource<E>,

@@ -1,5 +1,5 @@
-//! A body that is written directly to its final location: a file in the store's own directory, which a rename turns
-//! into the object. Other readers of the download read the same file meanwhile.
+//! A temporary file in the store's own directory. A download is written to it, and a rename then turns it into the
+//! stored object without a copy. Clients can read the file while the download is still running.
 
 use std::any::Any;
 use std::fs::{self, File};
@@ -14,8 +14,8 @@ use roadstead_proto::cache::entry::ObjectKey;
 use crate::checksums::ChecksumBuilder;
 use crate::free_space::FreeSpaceFloor;
 
-/// Readers verify a temporary file in blocks of this size, so they never read less at once. At this size, the checksums
-/// take 1 MB of memory for each GB.
+/// The block size for the in-memory checksums of a temporary file. A reader must read at least one whole block to
+/// verify it. At this size, the checksums take 1 MB of memory for each GB of content.
 const READ_BLOCK_BYTES: usize = 16 * 1024;
 
 /// Read access to a `TempFile` while it is written. Any process that can write to the store's directory can change the
@@ -75,8 +75,8 @@ impl TempFile {
         floor: FreeSpaceFloor,
         guard: Box<dyn Any + Send>,
     ) -> io::Result<Self> {
-        // `guard` excludes other writers, so an existing file is a leftover. It is removed and not overwritten, because it may be a
-        // link to a file elsewhere.
+        // No other writer is active while `guard` is held, so a file at `path` is a leftover. It is removed rather than
+        // overwritten, because it could be a link to a file elsewhere.
         match fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}

@@ -1,5 +1,7 @@
-//! The global allocator. It has a crate of its own because every allocation runs through code of the crate that
-//! declares it, and the release profile does not optimise the crate of the binary.
+//! The global allocator.
+//!
+//! Every allocation runs through code that is compiled in the crate that declares the allocator. Release builds do not
+//! optimise the binary's own crate, so the allocator is declared in this separate crate, which is optimised.
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -1,4 +1,5 @@
-//! The errors of the management commands. `InputError` is the part of `ClientError` for invalid flags and files.
+//! The errors of the management commands. `ClientError` covers all of them, and wraps `InputError` for invalid flags
+//! and files.
 
 use std::path::PathBuf;
 

@@ -77,9 +77,11 @@ impl<'a> ImageNames<'a> {
         Ok(Self { api, registries: api.list("list registries", v1::LIST_REGISTRIES.unfiltered()).await?.into_value() })
     }
 
-    /// Parses an image name. If its path begins with the prefix of a virtual registry, that registry is recorded in the
-    /// result. The name may begin with an unknown host, which may be another DNS name of this server. The prefix is
-    /// recognised after such a host too, unless an upstream mirrors the host.
+    /// Parses an image name, and records which virtual registry its path prefix selects, such as `ci` in
+    /// `cache.example/ci/alpine`.
+    ///
+    /// A prefix is also recognised after an unknown host, because that host may be another DNS name of this server. It
+    /// is not recognised after a well-known registry host, or after a host that an upstream mirrors.
     pub(super) fn parse(&self, text: &str) -> Option<ImageReference> {
         let image: ImageReference = self.api.without_own_host(text).parse().ok()?;
         let mut mirrored = self.registries.iter().flat_map(|registry| &registry.mirrors);
@@ -91,9 +93,9 @@ impl<'a> ImageNames<'a> {
         Some(image.with_prefix(registry_of).unwrap_or(image))
     }
 
-    /// Chooses the virtual registry for a list of image names: `selected` if set, else the registry whose prefix
-    /// appears first in `names`, else the default. Also returns the names without the server's host and that registry's
-    /// prefix.
+    /// Chooses one virtual registry for a list of image names. This is `selected`, if set. Otherwise it is the registry
+    /// of the first name with a registry prefix, or else the default registry. Also returns the names with the server's
+    /// host and the chosen registry's prefix removed.
     pub(super) async fn in_registry(
         &self,
         selected: Option<String>,

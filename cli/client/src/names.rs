@@ -146,8 +146,9 @@ pub(super) fn name(labels: &HashMap<u64, Label>, id: u64) -> String {
     let Some(label) = labels.get(&id) else { return cell(id) };
     // Commands read digits as an ID, so a numeric name is always qualified with its group.
     let name = if label.name.parse::<u64>().is_ok() { label.with_group() } else { label.to_string() };
-    // The ID is printed if other commands would misread the name. This happens in two cases: the name begins with `-`,
-    // like an option, or its qualified form (`team-a/hub`) equals the plain name of another object.
+    // The ID is returned instead of the name if a command would misread the name. A name that begins with `-` would be
+    // read as an option. A name with a group, such as `team-a/hub`, would select the wrong object if another object is
+    // literally called `team-a/hub`.
     let is_taken = name != label.name && labels.values().any(|other| other.name == name);
     if is_taken || name.starts_with('-') { cell(id) } else { shown(&name) }
 }

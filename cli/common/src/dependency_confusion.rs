@@ -21,8 +21,8 @@ pub struct OrderedUpstream<'a> {
     pub name: &'a str,
     pub url: UpstreamUrl,
     pub has_credentials: bool,
-    /// Whether the upstream is asked only for certain image names: those that match its `owns` patterns, or those that
-    /// begin with its host.
+    /// Whether certain image names are reserved for this upstream. That is the case if it has `owns` patterns, or if it
+    /// serves only names that begin with its own host, such as `quay.io/…`.
     pub owns_names: bool,
     pub is_hardened: bool,
 }

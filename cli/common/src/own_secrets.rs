@@ -51,8 +51,8 @@ const FILE_VARIABLES: [&str; 9] = [
     "GOOGLE_SERVICE_ACCOUNT",
 ];
 
-/// The names of the secret files in a server's data directory. A file with such a name counts as a secret in any
-/// directory, because the documentation suggests the same names for copies.
+/// The names of the secret files in a server's data directory. A file with one of these names is treated as a secret
+/// wherever it is, because the documentation tells operators to keep copies under the same names.
 const FILES: [&str; 2] = ["admin-token", "secret-key"];
 
 /// The folder where `roadstead login` keeps tokens, relative to the user's configuration directory.
@@ -70,7 +70,8 @@ pub fn of_environment() -> impl Iterator<Item = Secret> {
     VARIABLES.into_iter().filter_map(|name| std::env::var(name).ok()).map(|value| Secret::new(value.trim()))
 }
 
-/// Whether the path leads to a secret file of Roadstead, also through links.
+/// Whether `path` is one of Roadstead's secret files, such as the admin token or a saved login. Symbolic links are
+/// followed.
 pub fn is_own_file(path: &Path, variable: &impl Fn(&str) -> Option<OsString>) -> bool {
     let Ok(path) = path.canonicalize() else { return false };
     let has_own_name = path.file_name().is_some_and(|name| FILES.iter().any(|own| name == *own));

@@ -40,8 +40,9 @@ pub fn read(path: &Path) -> io::Result<Option<PrivateFile>> {
     Ok(Some(PrivateFile { content: Secret::new(text.trim()), open_to_others }))
 }
 
-/// Sets the mode of a secret file to 0600, after it was found to be open to other users. Always returns a warning for
-/// the operator: either the secret was exposed, or the mode could not be changed.
+/// Restricts a secret file to its owner (mode 0600). Call it for a file that other users can access. Returns a warning
+/// for the operator. On success, the warning says that the secret may already have been read. On failure, it says that
+/// the file is still exposed.
 pub fn close(path: &Path) -> String {
     match fs::set_permissions(path, Permissions::from_mode(OWNER_ONLY)) {
         Ok(()) => format!(

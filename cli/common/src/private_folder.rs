@@ -20,8 +20,9 @@ pub fn close(path: &Path) -> io::Result<()> {
     if is_open(path)? { fs::set_permissions(path, Permissions::from_mode(0o700)) } else { Ok(()) }
 }
 
-/// Whether this user owns the folder and other users have access to it. A folder with another owner is typically a
-/// mounted volume, and that owner decides on its mode. The files in it are private in any case.
+/// Whether the folder is owned by this user and also accessible to other users. Returns `false` for a folder with
+/// another owner, typically a mounted volume, because its permissions are that owner's decision. That is safe, because
+/// Roadstead creates its files with private permissions.
 pub fn is_open(path: &Path) -> io::Result<bool> {
     let metadata = fs::metadata(path)?;
     Ok(metadata.uid() == geteuid().as_raw() && metadata.mode() & 0o077 != 0)

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Timeout for connecting to a server, and for quick calls. It allows for a raft node waiting up to three seconds for
-/// the other nodes.
+/// Timeout for connecting to a server, and for quick calls. It must exceed three seconds, because a raft node may wait
+/// that long for the other nodes before it answers.
 pub const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for calls that may be slow. An upstream connection test waits for the upstream. A change of the raft cluster
 /// may wait for an election, and then take up to 30 seconds.

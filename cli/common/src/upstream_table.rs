@@ -186,8 +186,9 @@ impl From<&KnownRegistry> for UpstreamTable {
 impl FromStr for UpstreamTable {
     type Err = Infallible;
 
-    /// Parses `NAME=URL`. This never fails, because clap's error would repeat the text, and a URL may contain a
-    /// password. Other text gives an upstream without a name, which validation rejects later.
+    /// Parses `NAME=URL`. Text of any other form gives an upstream with an empty name, and validation rejects that
+    /// later. No error is returned here, because clap would print the text with the error, and the URL may contain a
+    /// password.
     fn from_str(text: &str) -> Result<Self, Infallible> {
         // In `https://host/?a=b`, the `=` belongs to the URL, and the name is missing.
         let (name, url) = text.split_once('=').filter(|(name, _)| !name.contains("://")).unwrap_or(("", text));

@@ -133,8 +133,8 @@ impl Admin {
     }
 }
 
-/// Returns the reason in a gRPC error status, for the user. For [`MetaError::Unavailable`], only the inner reason is
-/// returned, without the variant's generic introduction.
+/// Extracts the message for the user from a gRPC error status. For [`MetaError::Unavailable`], returns only the cause
+/// that the error holds, without the general text that its `Display` puts in front.
 fn reason(status: &Status) -> String {
     match from_status(status) {
         MetaError::Unavailable(reason) => roadstead_https::plain_error(&reason),

@@ -8,8 +8,8 @@ use roadstead_cli_common::text_forms::HostPort;
 use crate::settings::tls::ClusterTlsOptions;
 use crate::startup::restore::Wanted;
 
-/// Start of the long help text. It is attached in `command.rs`, because on `Flags` clap would replace it with the text
-/// of a flattened struct.
+/// The introduction that `roadstead cluster --help` prints. `command.rs` sets it on the subcommand. If it were set on
+/// the `Flags` struct, clap would overwrite it with the description of a flattened struct.
 pub(crate) const LONG_ABOUT: &str = "\
 Administer a cluster: initialize it, add and remove nodes, show its status, and save its metadata.
 

@@ -13,8 +13,8 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::call::{Admin, CallError};
 
-/// Timeout for adding a node, which may first have to receive a full raft snapshot. The raft leader gives up sooner, so
-/// that its error is reported instead of this timeout.
+/// Timeout for adding a node, which may first have to receive a full raft snapshot. It is longer than the raft leader's
+/// own time limit, so that the user sees the leader's error and not just a timeout.
 const ADD_TIMEOUT: Duration = Duration::from_mins(20);
 
 /// Initialises a cluster on the called node, unless that node or one of `others` is already in a cluster.

@@ -61,8 +61,8 @@ impl Directory {
         let lock = lock(&path.join(LOCK)).map_err(failed(&path.join(LOCK)))?;
         let lock = lock.ok_or_else(|| DirectoryError::InUse { path: path.clone() })?;
         let directory = Self { path, _lock: lock };
-        // The embedded raft node creates its own folder, so the folder is not created here. If it already exists, other
-        // users lose their access to it.
+        // If the folder of the embedded raft node exists, it is made private to this user. A missing folder is not
+        // created here, because the node creates it itself.
         if directory.node().is_dir() {
             close(&directory.node()).map_err(failed(&directory.node()))?;
         }

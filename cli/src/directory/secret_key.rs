@@ -41,7 +41,7 @@ pub(crate) enum SecretKeyError {
         .0.display()
     )]
     Missing(PathBuf),
-    /// The key does not decrypt a stored password.
+    /// The configured secret key cannot decrypt one of the stored upstream passwords.
     #[error(
         "the stored password of upstream `{upstream}` cannot be opened with the key of {origin}: {source}; \
          use the key with which the password was stored"

@@ -62,8 +62,9 @@ pub(crate) fn plan(
     Ok(Plan { settings, cluster, clients })
 }
 
-/// Finds the object store that holds the metadata backups, and the key that decrypts them, in a gateway's configuration
-/// file and the environment. The other settings are not validated, because they need not be valid on this machine.
+/// Reads a gateway's configuration file and the environment to find the store with the metadata backups, and the key
+/// that decrypts them. Only these settings are validated: the restore may run on a machine where the gateway's other
+/// settings are not valid.
 pub(crate) fn backup_source(config: Option<&Path>, variable: Variable<'_>) -> Result<Source, PlanError> {
     let options = Overrides::<GatewayOptions>::of_environment(config)?.merge().map_err(ClusterSettingsError::from)?;
     let GatewayOptions { cluster, pulls, .. } = options;

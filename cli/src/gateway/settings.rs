@@ -116,9 +116,9 @@ pub(crate) fn resolve(
     };
     let mut settings = settings::resolve(pulls, DEFAULTS, variable)?;
     check(&settings, &cluster)?;
-    // The cluster options were taken out of the settings, because `settings::resolve` is shared with `serve` and
-    // rejects them. They are put back now, because `--check-config` prints them and the blob store reads
-    // `shared_directory` from them.
+    // The cluster options are added to `settings` only after `settings::resolve`, because `roadstead serve` uses that
+    // function too, and it rejects cluster options. `settings` needs them because `--check-config` prints them, and
+    // because the blob store reads `shared_directory` from them.
     settings.options.cluster = Some(options);
     settings.options.cluster_tls = Some(cluster_tls);
     Ok((settings, cluster))

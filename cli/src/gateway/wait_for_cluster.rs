@@ -21,8 +21,7 @@ use crate::startup::initial_configuration::{
 /// How often a warning is logged while the gateway waits for a metadata node to answer.
 const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The settings and secrets of a starting gateway. They are either checked against the cluster's stored configuration
-/// or written to it.
+/// The settings and secrets that a gateway needs to join a cluster at start-up.
 pub(crate) struct JoinCredentials<'a> {
     /// The gateway's settings. The upstreams that they list are used only if the cluster has no configuration yet.
     pub(crate) settings: &'a Settings,

@@ -98,9 +98,10 @@ pub(super) async fn check_removed(identity: Option<Identity>, flags: &Check) -> 
     }
 }
 
-/// Checks whether a rolling restart would lose the raft quorum, and if so returns a voter that is down. Kubernetes
-/// first restarts the pod with the highest number, whatever the state of the others, and continues once that pod is
-/// ready. The restart is therefore safe if the highest pod is already down.
+/// Returns a raft voter that is down, if a rolling restart of the pods would lose the quorum because of it.
+///
+/// Kubernetes begins with the highest-numbered pod, even if other pods are down, and continues only once that pod is
+/// ready. If that pod is itself down, restarting it costs no vote, and the result is `None`.
 fn blocking_voter(status: &StatusResponse) -> Option<u64> {
     let voters = || status.nodes.iter().filter(|node| node.voter);
     let is_down = |node: &&NodeStatus| matches!(node.role(), NodeRole::Unknown | NodeRole::Waiting | NodeRole::Stopped);
@@ -110,9 +111,11 @@ fn blocking_voter(status: &StatusResponse) -> Option<u64> {
     down.first().copied().filter(|_| has_no_spare && !down.contains(&first))
 }
 
-/// Returns the first of `nodes` that is a member of a raft cluster. Returns `None` only if every node answers that it
-/// is in no cluster; an unreachable node gives an error. Otherwise a node could lose its volume and initialise a second
-/// cluster while the others are unreachable.
+/// Returns the first of `nodes` that is a member of a raft cluster, or `None` if every node answers that it is in no
+/// cluster.
+///
+/// If no member is found and a node is unreachable, fails instead of returning `None`. The unreachable node may be a
+/// member, and the caller would then initialise a second cluster, for example on a node that has lost its volume.
 async fn find_cluster(
     identity: Option<&Identity>,
     nodes: &[HostPort],

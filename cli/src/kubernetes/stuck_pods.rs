@@ -1,8 +1,9 @@
-//! Deletes node pods that have an outdated pod specification and cannot start, so that the StatefulSet recreates them.
+//! Deletes the pods of raft nodes that cannot start and have an outdated specification, so that the StatefulSet
+//! recreates them.
 //!
-//! A StatefulSet updates one pod and waits until it is ready, but a node is ready only while a majority runs. If the
-//! other pods cannot start, for example because their image does not exist, the corrected specification would never
-//! reach them.
+//! This resolves a deadlock after a broken specification, such as a wrong image name, is corrected. The StatefulSet
+//! updates one pod, and waits until it is ready before updating the next. But a raft node is ready only while a
+//! majority of the nodes runs, and the other pods still have the broken specification.
 
 use roadstead_cli_common::exit::progress;
 use serde_json::Value;

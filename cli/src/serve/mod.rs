@@ -1,7 +1,7 @@
-//! `roadstead serve`: runs a gateway and a single-member raft node in one process.
+//! `roadstead serve`: runs a gateway, which serves pulls, and a single-member raft node for the metadata in one
+//! process.
 //!
-//! This file has the default data directory. All other settings, the data directory and the steps of a start are
-//! shared with the other roles: see `settings/`, `directory/`, `startup/`.
+//! Most of the code is shared with the other server commands: see `settings/`, `directory/` and `startup/`.
 
 mod help;
 mod sign_in_link;

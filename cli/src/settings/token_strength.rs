@@ -14,7 +14,8 @@ pub(crate) fn is_random_token(token: &Secret) -> bool {
     let text = token.expose();
     match text.strip_prefix(TOKEN_PREFIX) {
         Some(rest) => rest.bytes().rev().take_while(u8::is_ascii_alphanumeric).count() >= 26,
-        // Requiring eight distinct digits rejects patterns such as `0000…`. Only one in 10^8 random tokens has fewer.
+        // A token without Roadstead's prefix must have at least 32 hexadecimal digits. It must use at least eight
+        // different digits, which rejects patterns such as `0000…`. Only one in 10^8 random tokens fails that test.
         None => {
             text.len() >= 32
                 && text.bytes().all(|byte| byte.is_ascii_hexdigit())

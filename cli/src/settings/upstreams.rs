@@ -21,8 +21,8 @@ pub(crate) fn defaults() -> Vec<UpstreamTable> {
 /// An upstream from the settings, which is created only on the first start of a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct InitialUpstream {
-    /// The upstream's settings without its credentials. The settings hold credentials only in encrypted form, and the
-    /// encryption key has not been read yet.
+    /// The upstream's settings, without the credentials. `UpstreamSettings` can hold only an encrypted password, and
+    /// the encryption key is not yet available, so the credentials are in a separate field.
     pub(crate) settings: UpstreamSettings,
     pub(crate) credentials: Option<UpstreamPassword>,
 }

@@ -31,8 +31,9 @@ use super::token_strength::{RANDOM_TOKEN, is_random_token};
 use super::upstream_connections::{self, ConnectionError};
 use super::upstreams::{self, InitialUpstream, UpstreamError};
 
-/// Upper limit of the `prefetch` setting: the number of blobs that are downloaded at once before a client asks for
-/// them. A higher value would have no effect, because no prefetch starts while this many downloads run.
+/// The highest allowed value of the `prefetch` setting, which is the number of blobs to download in parallel before a
+/// client asks for them. A higher value would have no effect: the server starts no such download once this many
+/// downloads are running.
 const PREFETCH_MAX: usize = limits::PREFETCH_BUSY;
 
 pub(crate) const ADMIN_TOKEN_VARIABLE: &str = "ROADSTEAD_ADMIN_TOKEN";
@@ -48,8 +49,8 @@ pub(crate) struct Settings {
     pub(crate) drain_delay: Duration,
     /// The upstreams that the first start creates, in the order in which a pull tries them.
     pub(crate) upstreams: Vec<InitialUpstream>,
-    /// True if the operator configured `upstreams`, false if they are the built-in defaults. Only if it is true does
-    /// the server warn at start-up when they differ from the stored upstreams.
+    /// Whether the operator configured `upstreams`, as opposed to using the built-in defaults. If so, the server warns
+    /// at start-up when they differ from the upstreams in the metadata.
     pub(crate) has_configured_upstreams: bool,
     /// URL at which clients reach this server.
     pub(crate) public_url: Option<WebUrl>,

@@ -30,8 +30,8 @@ pub(crate) enum BlobsError {
     NoSignedUrls,
 }
 
-/// Derives the keys for the checksums of stored blobs from the cluster's secret key. The checksums are keyed hashes,
-/// and their keys are the same in all regions.
+/// Derives the keys with which the checksums of stored blobs are computed. These checksums are keyed hashes. The keys
+/// are derived from the cluster's secret key, so all regions get the same ones.
 pub(super) fn checksum_keys(keyring: &Keyring) -> ChecksumKeys {
     let keys = keyring.derived("roadstead checksums v1");
     ChecksumKeys::new(&keys[0], &keys[1..])
@@ -43,8 +43,10 @@ pub(super) fn local_directory(settings: &Settings, directory: &Directory) -> Pat
     shared.unwrap_or_else(|| directory.blobs())
 }
 
-/// Opens the blob store of this server's region, `own`: a bucket with a cache on the local disk, or else the
-/// [`local_directory`]. Also opens the buckets of the other regions for reading, without sending a request to them.
+/// Opens the blob store of the region `own`, in which this server runs. If a bucket is configured, the store is that
+/// bucket with a cache on the local disk. Otherwise it is the [`local_directory`].
+///
+/// Also opens the buckets of the other regions for reading, without sending a request to them.
 pub(crate) async fn open(
     settings: &Settings,
     directory: &Directory,

@@ -76,8 +76,9 @@ impl CertificateFiles {
     /// whether it has changed.
     fn reload(&mut self) -> Result<bool, Box<dyn Error + Send + Sync>> {
         match self {
-            // `pem` is the content at the previous reload, and `None` before the first. The first reload therefore
-            // always installs the files, which may have changed since start-up, but does not report a change.
+            // `pem` holds what the previous reload read from the files. It is `None` at the first reload, so a change
+            // since start-up cannot be detected. The first reload therefore always installs the files, and returns
+            // `false`.
             Self::Cluster { files, role, identity, pem } => {
                 let Some(read) = files.read(*role)?.filter(|read| Some(read) != pem.as_ref()) else { return Ok(false) };
                 identity.replace(&read)?;

@@ -69,9 +69,9 @@ pub(crate) fn difference(configured: &[InitialUpstream], stored: &[&Upstream], k
     ))
 }
 
-/// Returns an extra sentence for the warning "this upstream differs from the stored one". That warning prints only
-/// name, URL, TTL and user name. If these are all equal, the extra sentence says whether the password or other settings
-/// differ.
+/// Returns an extra sentence for the warning that a configured upstream differs from the stored one. The warning shows
+/// only the name, URL, TTL and user name of each. If those are all equal, the user cannot see the difference, so this
+/// sentence says whether it is in the password or in other settings.
 fn unlisted_difference(upstream: &InitialUpstream, stored: &[&Upstream], keyring: &Keyring) -> Option<String> {
     let configured = sealed(upstream, keyring).ok()?;
     let alike = stored.iter().find(|stored| described(&stored.settings) == described(&configured))?;

@@ -22,8 +22,8 @@ fn storage_limit(settings: &Settings, directory: &Directory) -> StorageLimit {
     }
 }
 
-/// Converts the settings to the configuration of a gateway that serves pulls at `listen`. The gateway is in the default
-/// region and has no peers.
+/// Builds the configuration of the gateway, the component that serves pulls at `listen`. The result is for a single
+/// server: it has the default region, and no address for other gateways to connect to.
 pub(crate) fn config(settings: &Settings, directory: &Directory, gateway: GatewayId, listen: SocketAddr) -> Config {
     let options = &settings.options;
     Config {

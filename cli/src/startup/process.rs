@@ -13,8 +13,8 @@ use crate::settings::log_format::LogFormat;
 /// How long the runtime waits at shutdown for background tasks that are still running, before the process exits anyway.
 const LAST_WORK: Duration = Duration::from_secs(2);
 
-/// Raises the soft limit of open files: each connection needs one. The usual default of 1,024 exists for programs that
-/// use `select`.
+/// Raises the soft limit on open files to the hard limit, because each connection needs a file descriptor. The usual
+/// soft limit of 1,024 only protects programs that use `select`.
 fn raise_open_files() {
     let limit = getrlimit(Resource::Nofile);
     // A failure is ignored: the server also works with the current limit, but can keep fewer connections open.

@@ -7,8 +7,8 @@ use roadstead_rpc::ProcessRole;
 
 const DIRECTORY: &str = "./roadstead-tls";
 
-/// Start of the long help text. It is attached in `command.rs`, because on `Flags` clap would replace it with the text
-/// of a flattened struct.
+/// The introduction that `roadstead tls --help` prints. `command.rs` sets it on the subcommand. If it were set on the
+/// `Flags` struct, clap would overwrite it with the description of a flattened struct.
 pub(crate) const LONG_ABOUT: &str = "\
 Create the certificate authority of a cluster, and the certificates that it signs.
 

@@ -5,8 +5,8 @@ use roadstead_cli_common::exit::sentence;
 
 use crate::messages::{AttributePath, Diagnostic, ERROR};
 
-/// Error messages that are shared with the command line mention flags. Each flag is replaced by the matching attribute
-/// of the `provider` block.
+/// Command-line flags, each with the text that replaces it in an error message. Some messages are shared with the
+/// command line and mention flags, but a Terraform user sets attributes of the `provider` block instead.
 const FLAGS: [(&str, &str); 3] =
     [("--url", "the provider's `url`"), ("--token-file", "the provider's `token`"), ("--ca", "the provider's `ca`")];
 

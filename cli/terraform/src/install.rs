@@ -22,8 +22,8 @@ pub(super) fn run(mirror: Option<PathBuf>) -> Result<(), ProviderError> {
     Ok(print(&format_args!("Installed {}\n\n{next}\n\n{}", path.display(), requirements()))?)
 }
 
-/// Copies this executable to `path`. A symbolic link would break after an upgrade of the program, because Terraform
-/// records the hash of each provider version.
+/// Copies this executable to `path`. A symbolic link is not used, because Terraform records the hash of each provider
+/// version. After an upgrade of `roadstead`, the linked file would no longer match that hash.
 fn copy_program(directory: &Path, path: &Path) -> io::Result<()> {
     fs::create_dir_all(directory)?;
     // The copy is written to a temporary file and renamed, because the previous copy may be running.

@@ -135,8 +135,9 @@ async fn with_retries<T, F: Future<Output = Result<T, ApiError>>>(
     attempt().await
 }
 
-/// Fails if the object to be created already exists. This is for singletons, such as a registry's list of images to
-/// pre-download. The API would silently overwrite such an object, so the user has to import it instead.
+/// Fails if an object with this ID exists, and tells the user to import it. This is for objects that exist at most
+/// once, such as a registry's list of images to pre-download. A create request for such an object would silently
+/// overwrite the existing one.
 pub(super) async fn check_absent(resource: &dyn Resource, server: &Server<'_>, id: u64) -> Result<(), Failure> {
     match resource.read(server, id).await? {
         Some(_) => {

@@ -1,8 +1,8 @@
-//! Serves the plugin protocol to the Terraform process that started this one.
+//! The gRPC server through which Terraform calls this provider after starting it.
 //!
-//! The provider listens on a Unix socket, and prints its path and a new certificate on standard output
-//! (<https://github.com/hashicorp/go-plugin/blob/main/docs/internals.md>). The socket is in a directory that only this
-//! user can enter, so the certificate of the client is not checked.
+//! The provider listens on a Unix socket. It prints the socket's path and a newly generated TLS certificate on standard
+//! output, where Terraform reads them (<https://github.com/hashicorp/go-plugin/blob/main/docs/internals.md>).
+//! Terraform's client certificate is not checked, because only this user can enter the socket's directory.
 
 use std::convert::Infallible;
 use std::env;

@@ -176,8 +176,8 @@ impl Provider {
             return Ok(());
         };
         let config = decode(request.config.as_ref())?;
-        // The plan is validated a second time here, because `ignore_changes` can hide values during planning. Those
-        // values appear in the configuration only during the apply.
+        // `check_plan` already ran during planning, but runs again during the apply. For attributes listed in
+        // `ignore_changes`, Terraform sends the configured values only now, so the first run could not check them.
         resource.check_plan(prior.as_ref(), &planned, &config)?;
         let settings = state::settings(&schema, &planned.known, &config.known);
         self.check_references(&schema, prior.as_ref(), &settings).await?;
@@ -277,8 +277,8 @@ fn decode_state(state: Option<&DynamicValue>, private: &[u8]) -> Result<Option<S
 /// Encodes a resource's state for a response to Terraform. Returns the attributes, and the opaque private data that
 /// Terraform stores beside them.
 fn encode(state: Option<State>) -> (Option<DynamicValue>, Vec<u8>) {
-    // The private data (`origin`) is left out if it is empty. That matters for data sources: they share this response
-    // type, but in their protobuf message the field number of `private` has another meaning.
+    // An empty `origin` is encoded as no bytes, so that protobuf omits the `private` field. A data source always has an
+    // empty `origin`, and must not send that field: in its response message, the same field number has another meaning.
     let origin = state.as_ref().map(|state| &state.origin).filter(|origin| **origin != Origin::default());
     let private = origin.and_then(|origin| serde_json::to_vec(origin).ok()).unwrap_or_default();
     (Some(encode_state(state.map(|state| state.attributes))), private)

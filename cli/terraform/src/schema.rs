@@ -27,8 +27,8 @@ pub(super) struct Attribute {
     /// For a computed attribute: the attributes that it is derived from. If one of them changes, this attribute is
     /// unknown until the apply.
     pub(super) follows: &'static [&'static str],
-    /// Reduces the server's value (second argument) to the part that Terraform manages, given the value in the state
-    /// (first argument). If `None`, Terraform manages the whole value.
+    /// An optional filter for an attribute that Terraform manages only in part. It is called with the value in the
+    /// Terraform state and the value on the server. It returns the server's value without the unmanaged part.
     pub(super) managed: Option<fn(&Value, Value) -> Value>,
     description: &'static str,
     /// A custom function that validates and normalises a value. If `None`, the value is validated against `field`, the
@@ -293,8 +293,8 @@ impl Type {
         }
     }
 
-    /// Checks what Terraform's own type check does not: whole non-negative numbers, permitted names, and no null in
-    /// collections.
+    /// Validates a value beyond Terraform's own type check. A number must be whole and not negative, a `OneOf` value
+    /// must be one of the listed names, and a list or map must not contain null.
     fn validate(&self, value: &Value) -> Result<(), String> {
         let mut items = value.as_array().into_iter().flatten();
         match self {

@@ -53,8 +53,9 @@ pub(super) fn plan(schema: &Schema, prior: Option<&Object>, config: &Values) -> 
                 values.unknown.insert(name.to_owned(), unknown.clone());
                 continue;
             }
-            // If the configured value is only another spelling of the prior value, the prior value is planned, so that
-            // no change shows. Terraform allows that only if the configured value is not null.
+            // The configuration may have the same value as the prior state in another spelling, such as `2030-01-01`
+            // for `2030-01-01T00:00:00Z`. The plan then keeps the prior value, so that no change shows. Terraform
+            // allows this only for an attribute that is set in the configuration.
             (_, Some(prior)) if config.has(name) && keeps(attribute, prior, &config.known) => field(prior, name),
             _ => configured(attribute, &config.known),
         };
@@ -70,9 +71,9 @@ fn keeps(attribute: &Attribute, prior: &Object, config: &Object) -> bool {
     !prior.is_null() && attribute.is_same(prior, field(config, attribute.name))
 }
 
-/// Returns the attributes to send to the server. They are taken from the plan, because the configuration also has the
-/// values excluded by `ignore_changes`. Write-only values are the exception: a plan never contains them, so they come
-/// from the configuration.
+/// Returns the attributes to send to the server. Their values come from the plan, not from the configuration, because
+/// only the plan respects `ignore_changes`. Write-only values such as passwords are never in a plan, so they come from
+/// the configuration.
 pub(super) fn settings(schema: &Schema, planned: &Object, config: &Object) -> Object {
     let setting = |attribute: &Attribute| {
         let values = match attribute.source {

@@ -25,9 +25,10 @@ pub enum HttpVersion {
     Http2,
 }
 
-/// A client that trusts `authorities` besides those of the system, and presents `identity` to servers that ask for one.
+/// Returns the builder of an HTTP client that trusts `authorities` in addition to the system's certificate authorities.
+/// The client presents `identity` if a server asks for a client certificate.
 ///
-/// reqwest ignores further TLS settings of this builder.
+/// The TLS configuration is final: reqwest ignores any TLS option that is later set on the builder.
 pub fn client_builder<'a>(
     authorities: impl IntoIterator<Item = &'a Certificates>,
     identity: Option<&ClientIdentity>,

@@ -2,7 +2,7 @@
 //!
 //! Connections within a cluster do not use this crate: see `roadstead_rpc`.
 //!
-//! `cargo xtask certificates` tries unusual certificates and responses.
+//! `cargo xtask certificates` tests these clients against servers with unusual certificates and responses.
 
 mod client;
 mod key_exchange;

@@ -37,7 +37,8 @@ pub fn plain_error(error: &str) -> String {
     .replace("unknown c a", "unknown CA")
 }
 
-/// Begins a new word at each capital letter of a name such as `CertificateRequired`.
+/// Replaces a capital letter by a space and its lower-case form. Applied to each letter, this splits a name such as
+/// `CertificateRequired` into words.
 fn spaced(letter: char) -> String {
     if letter.is_ascii_uppercase() { format!(" {}", letter.to_ascii_lowercase()) } else { letter.to_string() }
 }

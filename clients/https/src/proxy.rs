@@ -43,7 +43,8 @@ pub struct Proxy {
 pub struct ProxyError(&'static str);
 
 impl Proxies {
-    /// Reads the variables. Upper case takes precedence, and a proxy that is set but empty means "none".
+    /// Reads `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`. The upper-case variables take precedence over
+    /// their lower-case forms. An empty variable names no proxy.
     pub fn from_environment(variable: impl Fn(&str) -> Option<OsString>) -> Result<Self, ProxyError> {
         let first = |names: [&'static str; 2]| names.into_iter().find_map(|name| Some((name, variable(name)?)));
         let proxy = |names| {
@@ -59,8 +60,9 @@ impl Proxies {
         })
     }
 
-    /// The proxies in this process's environment. An invalid value silently results in no proxies, so a program must
-    /// validate the variables with `from_environment` when it starts.
+    /// Returns the proxy settings from this process's environment, which is read only once. If a variable is invalid,
+    /// no proxy is used and no error is reported. A program must therefore validate the variables with
+    /// `from_environment` when it starts.
     pub fn of_process() -> &'static Self {
         static PROXIES: LazyLock<Proxies> =
             LazyLock::new(|| Proxies::from_environment(|name| std::env::var_os(name)).unwrap_or_default());

@@ -14,8 +14,11 @@ static P521_SHA256: Ecdsa = Ecdsa(alg_id::ECDSA_P521, alg_id::ECDSA_SHA256, &SHA
 static P521_SHA384: Ecdsa = Ecdsa(alg_id::ECDSA_P521, alg_id::ECDSA_SHA384, &SHA384);
 static P521_SHA512: Ecdsa = Ecdsa(alg_id::ECDSA_P521, alg_id::ECDSA_SHA512, &SHA512);
 
-/// The signature algorithms that TLS clients accept. `mapping` is used for handshakes, where TLS 1.3 tries only the
-/// first algorithm of each scheme. `all` is used for certificates, in addition to [`webpki::ALL_VERIFICATION_ALGS`].
+/// The signature algorithms that the TLS clients accept.
+///
+/// `mapping` lists the algorithms for each signature scheme of a handshake. Their order matters, because TLS 1.3 tries
+/// only the first. `all` lists the algorithms that certificates may use in addition to
+/// [`webpki::ALL_VERIFICATION_ALGS`].
 pub(crate) static ALGORITHMS: WebPkiSupportedAlgorithms = WebPkiSupportedAlgorithms {
     all: &[&P256_SHA512, &P384_SHA512, &P521_SHA256, &P521_SHA384, &P521_SHA512],
     mapping: &[

@@ -10,8 +10,9 @@ use webpki::{Error, ExtendedKeyUsageValidator, KeyPurposeIdIter, KeyUsage};
 /// and each signature check costs two. The longest chain that webpki accepts takes 21 steps.
 const STEPS_MAX: usize = 22;
 
-/// Counts the steps of one verification. webpki has no budget parameter, so they are counted in two of its callbacks:
-/// the check of the extended key usage, and the signature algorithm.
+/// Counts the work of verifying one certificate chain, so that it can be limited to `STEPS_MAX`. webpki has no
+/// parameter for such a limit. The work is therefore counted in two callbacks that webpki calls: the check of a
+/// certificate's extended key usage, and the check of a signature.
 #[derive(Debug, Default)]
 pub(crate) struct Budget(AtomicUsize);
 

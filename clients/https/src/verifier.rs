@@ -17,8 +17,8 @@ use crate::pem::Certificates;
 use crate::signatures::ALGORITHMS;
 use crate::verification_budget::{Budget, Budgeted};
 
-/// The limit on the product of two sizes in bytes: that of a certificate chain, and that of its name constraints.
-/// webpki compares each name with each constraint, so its work grows with this product.
+/// Limits the work of checking a certificate chain, in which webpki compares every name with every name constraint. The
+/// size of the chain multiplied by the size of its name constraints, both in bytes, must not exceed this value.
 const NAME_COMPARISONS_MAX: usize = 8192 * 4096;
 
 /// The certificate authorities of the operating system. They are read once, and shared by all clients.
@@ -138,8 +138,8 @@ enum FailedCheck {
 
 /// Converts a webpki error to a message that says why the certificate is refused and what to do.
 fn refusal(error: Error, check: FailedCheck) -> rustls::Error {
-    // Errors about validity dates or key usage also occur for a pinned (directly trusted) certificate, so pinning it
-    // would not help.
+    // For these errors, the message does not advise trusting the certificate directly (pinning it). That would not
+    // help, because validity dates and key usage are checked for pinned certificates too.
     let is_date_or_usage = matches!(
         error,
         Error::CertExpired { .. }

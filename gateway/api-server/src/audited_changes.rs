@@ -23,8 +23,8 @@ pub(super) struct AuditedChange {
     /// was refused.
     pub(super) values: Option<Vec<FieldChange>>,
     pub(super) rules: Option<RuleChanges>,
-    /// Whether the change may affect which clients get which images. The audit log never merges the record of such a
-    /// change into a summary.
+    /// Whether the change may affect which clients get which images. Such a change always gets its own audit record,
+    /// and is never merged with others into a summary record.
     pub(super) changes_access: bool,
 }
 
@@ -43,8 +43,8 @@ pub(super) fn tried(group: GroupId, stored: Option<(UpstreamId, &str)>, at: &Ori
     AuditedChange { values: Some(vec![target]), ..change("upstream.test", Some(id.0), Some(name), Some(group)) }
 }
 
-/// Lists the added and removed rules of a change, as text for the audit log. Each text includes the rule's message to
-/// clients. A change may alter only that message, and the rule may be gone when the log is read.
+/// Lists the rules that a change adds and removes, as text for the audit log. Each text includes the message that the
+/// rule shows to clients, because a change may alter only that message.
 pub(super) fn rule_changes(before: &[Rule], after: &[Rule]) -> Option<RuleChanges> {
     let only_warns = |rule: &Rule| rule.effect == Effect::Warn;
     RuleChanges::between(before, after, only_warns, |rule| {

@@ -1,8 +1,8 @@
-//! Finds the names and the old and new values for the audit record of a change. Does no I/O.
+//! Fills in the audit record of a configuration change: the object's name, and the old and new value of each changed
+//! field. Does no I/O.
 //!
-//! The values come from the configuration before and after the change, which contains no unencrypted secret. If an
-//! admin or another gateway changes the same object at the same moment, each record may show the values of the other
-//! change.
+//! The values come from comparing the configuration before and after the change. The configuration contains no
+//! unencrypted secret. If two changes of one object overlap, each record may also show the other change's values.
 
 use std::collections::BTreeSet;
 
@@ -215,8 +215,8 @@ fn without_middle(name: &str) -> String {
     }
 }
 
-/// Reports a change of an upstream's password, without its value. Credentials can only be compared as a pair of user
-/// name and password, so a new user name is also reported as a new password.
+/// Returns the audit entry for a changed upstream password, with the values hidden. A change of only the user name is
+/// reported as a changed password too, because stored credentials can only be compared as a whole.
 fn password(object: &ObjectLine, before: &Configuration, after: &Configuration) -> Option<FieldChange> {
     let id = UpstreamId(object.id.filter(|_| object.kind == "upstream")?);
     let [old, new] = [before, after].map(|all| all.upstream(id)?.settings.credentials.as_ref());

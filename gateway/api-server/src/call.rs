@@ -114,8 +114,8 @@ calls! {
 pub(super) struct ChangeOptions {
     /// The rules that the change adds and removes, for the audit log.
     pub(super) rules: Option<RuleChanges>,
-    /// An admin's confirmation that the change may let anonymous clients pull from an upstream of another group. It is
-    /// ignored for other roles.
+    /// Confirms that this change may give anonymous clients access to an upstream that belongs to another group. The
+    /// flag is ignored unless the caller is an admin.
     pub(super) open_shared_upstreams: bool,
 }
 
@@ -169,7 +169,8 @@ impl Call {
         task.await.map_err(ApiError::internal)?
     }
 
-    /// Returns the caller's group, whose limits apply to configuration changes. `None` for admins, who are not limited.
+    /// Returns the group whose limits apply to this caller's configuration changes: the caller's own group. `None` for
+    /// admins, who have no such limits.
     fn limited_group(&self) -> Option<GroupId> {
         (self.caller.role != Role::Admin).then_some(self.caller.group)
     }
@@ -181,8 +182,8 @@ impl Call {
     ) -> Result<(Outcome, Configuration), ApiError> {
         let principal = self.caller.name();
         let snapshot = self.common.snapshots.current();
-        // A local read, without the raft leader, is recent enough here. The handler has just read the configuration,
-        // and a gateway never reads an older state than it has already seen.
+        // Reads the configuration before the change, for the audit record. A read without the raft leader is recent
+        // enough: it cannot return an older state than the one that the handler has just read.
         let before = match command {
             Command::PurgeEntry(_) => None,
             _ => self.common.meta.configuration(Consistency::Local).await.ok(),
@@ -376,8 +377,9 @@ pub(super) fn find_group<'a>(configuration: &'a Configuration, name: &GroupName)
     configuration.groups.iter().find(|group| name.is(group)).ok_or(ApiError::NotFound)
 }
 
-/// If the error is about an upstream that another group shares, replaces the upstream's ID in the message with its
-/// name. This reveals nothing new: either the caller's registry uses that upstream, or the caller is an admin.
+/// Converts a metadata error to an API error. If the message mentions another group's upstream by ID, the ID is
+/// replaced with the upstream's name. The caller may know that name, because it is an admin or its registry already
+/// uses the upstream.
 fn with_names(error: MetaError, snapshot: &Snapshot) -> ApiError {
     if let MetaError::Refused(refusal @ Refusal::OpensSharedUpstream(id)) = &error
         && let Some(view) = snapshot.upstream(*id)

@@ -13,8 +13,9 @@ use roadstead_proto::time::Timestamp;
 use crate::adoption::weeks::AccountPulls;
 use roadstead_proto::records::statistics::team;
 
-/// The maximum number of images in one listing. `MANIFESTS_MAX` limits the listing's index for the search by digest.
+/// The maximum number of images in one listing.
 const IMAGES_MAX: usize = 100_000;
+/// The maximum number of manifests by whose digest an image in the listing can be found.
 const MANIFESTS_MAX: usize = 200_000;
 /// Maximum number of per-tag and per-team pull counts in one listing.
 const PULL_ROWS_MAX: usize = 200_000;
@@ -27,8 +28,8 @@ pub(super) struct ListedImage {
     pub(super) bytes: u64,
     pub(super) shared_bytes: u64,
     pub(super) pulls: u64,
-    /// The second field is when the image was last used. The first is true if that time comes from a manifest. The use
-    /// of layers counts only if no manifest is stored, because other images may share the layers.
+    /// When the image was last used, as `(is_from_manifest, time)`. The flag comes first, so that `max` prefers the use
+    /// of a manifest to that of a layer. A layer may have been used by another image.
     last_used: (bool, Timestamp),
     pub(super) is_hardened: bool,
     pub(super) is_replaceable: bool,
@@ -66,8 +67,8 @@ pub struct ImageListing {
 }
 
 impl ImageListing {
-    /// Adds a stored blob or manifest to the images that use it. Only upstreams that are keys of `hardened` are listed.
-    /// Each value says whether that upstream serves hardened images.
+    /// Adds a stored blob or manifest to the images that use it. `hardened` maps each upstream of the listing to
+    /// whether it serves hardened images. Images of other upstreams are ignored.
     pub(super) fn add_object(&mut self, object: &ReferencedObject, hardened: &HashMap<UpstreamId, bool>) {
         self.rows_read += 1;
         let size = object.stored.size;

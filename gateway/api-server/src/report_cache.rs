@@ -21,8 +21,8 @@ const KEPT_ROWS_MAX: u64 = 1_000_000;
 /// A report that reads at most this many rows is cheap to compute. When its cached result expires, a request waits for
 /// a new result instead of getting the expired one.
 const CHEAP_ROWS_MAX: usize = 500;
-/// A report counts as quick if computing it took less than this. A cached quick report is not returned once the stored
-/// images have changed: the request waits for a new one.
+/// A report that took less than this to compute is quick enough for a request to wait for. If it has expired and the
+/// stored images have changed, the request gets a new report instead of the outdated one.
 const SHORT_COUNT: Duration = Duration::from_millis(200);
 /// A result older than this is never returned, because it would mislead. The request waits for a new one.
 const EXPIRED_AGE_MAX: Duration = Duration::from_mins(15);
@@ -87,15 +87,18 @@ impl<K, T> Clone for ReportCache<K, T> {
 }
 
 impl<K: Hash + Eq + Send + Sync + 'static, T: Send + Sync + 'static> ReportCache<K, T> {
-    /// `slots` limits how many reports are computed at once. A report that is cheap to compute is cached for
-    /// `cheap_lifetime`, unless the number of entries in the image cache changes.
+    /// Creates an empty cache of reports. `slots` limits how many reports are computed at once. `cheap_lifetime` is the
+    /// longest time for which a report is cached if it read only a few rows.
     pub fn new(slots: ConcurrencyLimits<GroupId>, cheap_lifetime: Duration) -> Self {
         let weigh = |_: &K, kept: &Arc<KeptCount<T>>| u32::try_from(1 + kept.count.rows).unwrap_or(u32::MAX);
         Self { kept: Cache::weighed(KEPT_ROWS_MAX, weigh), slots, cheap_lifetime }
     }
 
-    /// Returns the cached report, or computes it with `count`. An expired report may be returned while `count` runs in
-    /// the background; `end` cancels that run. `group` is the caller's group, whose concurrency limit applies.
+    /// Returns the cached report, or computes it by calling `count`. The computation counts against the concurrency
+    /// limit of `group`.
+    ///
+    /// An expired report may be returned at once, while a new one is computed in the background. That background task
+    /// is cancelled when `end` completes.
     pub(super) async fn get<F>(
         &self,
         key: K,

@@ -25,8 +25,8 @@ type Applies = Box<dyn Fn(&PulledImage, &str) -> bool + Send + Sync>;
 
 /// Accumulates the past pulls that a proposed rule would have affected, one week at a time.
 pub struct RuleTrialReport {
-    /// If the proposed rule is for an upstream, only pulls from that upstream are counted. `None` if the rule is for a
-    /// registry, because the statistics query then already selects that registry's pulls.
+    /// The upstream that the proposed rule is for. Only pulls from it are counted. `None` for a registry's rule, which
+    /// needs no such filter.
     upstream: Option<UpstreamId>,
     applies: Applies,
     work: WorkLimit,
@@ -57,8 +57,8 @@ impl RuleTrialReport {
         let at = rule.from.map_or(now, |from| from.max(now));
         let mut rules = registry.rules.to_vec();
         rules.retain(|other| !other.has_subject_of(&rule));
-        // The new rule is put first, so that validation errors call it "rule 1", as they do when the rule is really
-        // added.
+        // The new rule is put first, so that a validation error refers to it as "rule 1". The endpoint that really adds
+        // a rule reports the same number.
         rules.insert(0, rule);
         let rules = RegistryRules::new(rules)?;
         let applies = move |image: &PulledImage, account: &str| {

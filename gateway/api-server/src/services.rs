@@ -147,9 +147,9 @@ pub struct Common {
     /// The number of configuration changes that were made through this gateway. Cached reports use it to detect that
     /// they are outdated.
     pub changes: AtomicU64,
-    /// Allows each group only one configuration change at a time, for two reasons. Every change makes all gateways
-    /// reload the configuration. And the audit record of a change is the difference between the configurations before
-    /// and after it, so concurrent changes would appear in each other's records.
+    /// Allows each group only one configuration change at a time. This limits the load, because every change makes all
+    /// gateways reload the configuration. It also keeps concurrent changes out of each other's audit records, which are
+    /// built by comparing the configuration before and after.
     pub change_turns: ConcurrencyLimits<GroupId>,
     /// Cancelled when the gateway stops.
     pub draining: CancellationToken,
@@ -174,8 +174,8 @@ impl Common {
     }
 }
 
-/// Builds a query for the used space of a region's object store. The response can also list objects that were marked
-/// for deletion after the revision `after`. Setting `after` to the maximum keeps that list empty.
+/// Builds a query for the used space of a region's object store. The query would also list the objects that were marked
+/// for deletion after the revision `after`. That list is not needed, so `after` is set beyond any real revision.
 pub(crate) fn usage_query(region: RegionId) -> StorageQuery {
     StorageQuery { region, after: Revision(u64::MAX - 1) }
 }

@@ -146,16 +146,16 @@ pub struct Timeouts {
     pub answer: Duration,
     /// How long a request waits for the upstream if a stale copy can be served instead.
     pub stale: Duration,
-    /// The extra time, on top of the `answer` timeout, that a reachable upstream gets to start sending a blob. It
-    /// applies only while the blob is still needed.
+    /// The extra time, on top of the `answer` timeout, that a reachable upstream gets to start sending a blob. Some
+    /// upstreams are proxies that download the whole blob first. The wait ends early if the blob is no longer needed.
     pub preparation: Duration,
     /// After this time the client gets its response headers, if the size is known and the upstream has not answered
     /// yet.
     pub headers: Duration,
     /// How long a download that is buffered only in memory waits for a stalled reader.
     pub standstill: Duration,
-    /// If another gateway's download receives nothing from the upstream for this long, the waiting gateways ask the
-    /// upstream themselves.
+    /// Gateways that need the same blob wait for one gateway to download it. If that download receives nothing for this
+    /// long, the waiting gateways ask the upstream themselves.
     pub takeover: Duration,
     /// First pause before a broken body is resumed; doubles after each attempt without progress.
     pub resume_pause: Duration,
@@ -182,8 +182,8 @@ impl Default for Timeouts {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpaceSettings {
     pub limit: StorageLimit,
-    /// Images that are exempt from eviction. The exemption holds only while their group stays within its share of the
-    /// object store.
+    /// Images that are exempt from eviction, as long as their group uses no more than its share of the object store's
+    /// space.
     pub protected_images: Vec<ProtectedImages>,
     /// An unreferenced object is deleted once it is this old. This is also the interval between searches for such
     /// objects.
@@ -257,8 +257,8 @@ impl AnonymousPull {
     pub fn applies(self, head: &Parts) -> bool {
         match self {
             Self::Off => false,
-            // An upstream can point back at this cluster. A request that returns this way looks local, but any client
-            // may have caused it, so it does not count as local.
+            // If an upstream's URL points at this cluster, the gateway sends requests to itself. Such a request looks
+            // local, but a remote client may have caused it, so it is excluded.
             Self::Local => is_local(head) && passed_clusters().is_none_or(|passed| !passed.has_returned),
             Self::On => true,
         }

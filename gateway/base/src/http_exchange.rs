@@ -54,7 +54,7 @@ pub struct HttpResponse {
     pub remote: Option<IpAddr>,
     /// The certificate of the server (DER). `None` without TLS.
     pub certificate: Option<Box<[u8]>>,
-    /// The body. Each item arrives within the transport's idle timeout after the one before.
+    /// The response body. The stream fails if no data arrives within the transport's idle timeout.
     pub body: BoxStream<'static, Result<Bytes, ExchangeError>>,
 }
 
@@ -109,8 +109,8 @@ pub trait HttpExchange: Send + Sync + 'static {
     /// so later. Every connection is checked again.
     async fn check_address(&self, url: &UpstreamUrl) -> Result<(), ForbiddenAddress>;
 
-    /// Whether the details of a connection error for this URL could reveal the layout of a private network. This
-    /// concerns private networks that the operator has allowed for upstreams.
+    /// Whether a connection error for this URL could reveal which hosts or ports exist in a private network. This can
+    /// happen if the operator allows upstreams in private networks.
     async fn reveals_network(&self, _url: &UpstreamUrl) -> bool {
         false
     }
@@ -139,8 +139,9 @@ fn advice(is_led: bool, network: &IpNet) -> String {
 }
 
 impl ForbiddenAddress {
-    /// Marks that a redirect or a token realm led to this forbidden address, and that it came from a server outside the
-    /// forbidden network. The error message then does not suggest allowing the network, because that would not help.
+    /// Notes that the forbidden address came from a redirect or a token realm, sent by a server outside the forbidden
+    /// network. The error message normally advises allowing that network. It leaves the advice out in this case,
+    /// because the address would still be refused.
     pub fn led(self) -> Self {
         Self { is_led: true, ..self }
     }

@@ -1,9 +1,9 @@
 //! Compares this machine's clock with the clock of the object store's bucket, so that a wrong local clock cannot cause
 //! data to be deleted as expired.
 //!
-//! If the object store is a directory, it has no clock of its own, and the `Date` header of the last upstream response
-//! is used instead. The reference clock never sets the time, because any maintainer can add an upstream. A disagreement
-//! only delays deletions.
+//! If the object store is a local directory, the `Date` header of upstream responses is used instead. A remote time
+//! never replaces the local time, because an upstream could lie about it. If the two disagree, deletions are only
+//! postponed.
 
 use std::sync::Arc;
 
@@ -17,8 +17,8 @@ use roadstead_proto::time::{Timestamp, WrongClock};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TimeSource {
     UpstreamOfAnotherGroup,
-    /// An upstream of the cluster's first group. It is trusted more than other upstreams, because the operator has
-    /// configured it.
+    /// An upstream of the group with ID 1. The operator normally configures that group, so its upstreams are trusted
+    /// more than those of other groups.
     UpstreamOfFirstGroup,
     Bucket,
 }
@@ -41,9 +41,11 @@ impl ReferenceClock {
         self.own.now()
     }
 
-    /// Records the time that a server has just sent, as the new reference for the local clock. There is one exception:
-    /// if the old reference agrees with the local clock and a different server disagrees, that server is assumed to be
-    /// wrong. A jump of the local clock is still detected, because the old reference then disagrees too.
+    /// Records the time `shown` that a server has just reported, for later comparison with the local clock.
+    ///
+    /// The report is ignored if the previous one came from a more trusted kind of server. It is also ignored if it
+    /// disagrees with the local clock while the previous one, from another server of the same kind, still agrees. The
+    /// new server is then assumed to be wrong.
     pub fn record(&self, source: TimeSource, server: String, shown: Timestamp) {
         let mut last = self.last.lock();
         let at = self.own.monotonic();

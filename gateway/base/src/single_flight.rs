@@ -35,8 +35,9 @@ pub enum FlightRole {
 
 type FlightResult<V> = Shared<BoxFuture<'static, Result<V, Abandoned>>>;
 
-/// The key under which concurrent calls share work. It includes the clusters that the request has passed through
-/// (`CDN-Loop`), because the same work may fail with a loop error for one path and succeed for another.
+/// The key under which concurrent calls share work. It includes the request's `CDN-Loop` entries. An upstream may
+/// refuse one request as a proxy loop because of those entries, and requests with other entries must not share that
+/// error.
 type FlightKey<K> = (K, Option<PassedClusters>);
 
 type Flights<K, V> = HashMap<FlightKey<K>, (FlightResult<V>, Requesters)>;
@@ -98,8 +99,8 @@ where
             Entry::Occupied(flight) => {
                 let (result, requesters) = flight.get();
                 requesters.add(&requester);
-                // The trace of a pull notes that it joined another request's work. Background work, such as a metadata
-                // read or a sign-in, is left out.
+                // Adds a step to the pull's trace, which says that the pull is waiting for another request's work. No
+                // step is added for background work, such as a metadata read or a sign-in.
                 if requester.client != ClientKey::Background {
                     trace::step(steps::joined);
                 }

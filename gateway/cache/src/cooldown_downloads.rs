@@ -28,8 +28,9 @@ use crate::fetch::manifests::Manifest;
 use crate::resolve::Resolved;
 use crate::warm_up::WarmUp;
 
-/// Images that a rule withholds as too new are downloaded ahead of time. This is the interval after which a pull checks
-/// them again, because clients may use further platforms by then. Each check also counts as a use of these images.
+/// While a rule withholds an image as too new, pulls of its tag download the image in the background. This is the
+/// minimum interval between two such downloads. Repeating the download adds the platforms that clients have begun to
+/// use, and delays the image's eviction.
 const RECHECK_AFTER: Duration = Duration::from_hours(1);
 /// The pause before a failed background download of a withheld (too new) image is tried again.
 const FAILED_DOWNLOAD_PAUSE: Duration = Duration::from_mins(5);
@@ -71,8 +72,8 @@ impl HeldImages {
         let Some(view) = permit.registry().upstream(served.upstream) else { return };
         let Some(place) = self.pending.try_take(&permit.group()) else { return };
         self.started.insert(key.clone(), (), RECHECK_AFTER);
-        // Marks the served manifest as used, which delays its eviction. The pull itself marks only the tag's newest
-        // digest, and a rule may have served an older one.
+        // Marks the served manifest as recently used, which delays its eviction. The normal pull path marks only the
+        // tag's newest manifest, but a rule may have served an older one instead.
         self.warm_up.usage.record_revalidation(permit.group(), key.0.clone());
         if served.history.is_none() {
             let warm_up = Arc::clone(&self.warm_up);

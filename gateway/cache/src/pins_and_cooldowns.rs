@@ -50,8 +50,8 @@ pub struct Served {
     /// Whether a rule selected this manifest instead of the tag's current manifest at the upstream. The rule either
     /// pins the tag, or withholds images that are too new.
     pub is_selected: bool,
-    /// A message for the client from a registry rule. Either the rule pins the tag, or it demands a minimum image age
-    /// but has let a newer image through.
+    /// A message that tells the client how a rule has affected the pull. It is set if a rule pins the tag to a digest,
+    /// or if an image is served although it is younger than a rule's minimum age.
     pub notice: Option<Notice>,
 }
 
@@ -147,9 +147,11 @@ impl PinsAndCooldowns {
         self.select(permit, reference, self.resolver.manifest(permit, reference).await?).await
     }
 
-    /// Returns `permit` without the rule that pins this tag, if the rule is meant for a different image of the same
-    /// name. Such a mix-up is possible because a pin names no upstream. It is assumed if the tag has pointed to the
-    /// pinned digest only at upstreams that this request does not use.
+    /// Returns `permit` without the rule that pins this tag to a digest, if that rule seems to be meant for another
+    /// upstream. Returns `None` in all other cases.
+    ///
+    /// A rule names no upstream, so it also matches unrelated images of the same name. It is ignored if the tag has
+    /// pointed to the pinned digest at other upstreams, but never at one that this request uses.
     pub async fn without_foreign_pin(&self, permit: &Permit, reference: &Reference) -> Option<Permit> {
         let tag = reference.tag()?;
         let pin = pin(permit, tag)?;
@@ -253,8 +255,8 @@ impl PinsAndCooldowns {
             digest: manifest.digest,
         };
         let tags = Arc::new(self.meta.digest_tags(&query, Consistency::Local).await.ok()?);
-        // The tag of a manifest that has just arrived may not be recorded yet. So "no tags" is cached for no longer
-        // than the manifest's age.
+        // A result without tags is cached only briefly, and never for longer than the manifest has been known. The
+        // manifest may have just been fetched, and its tag may not be in the metadata yet.
         let age = permit.rules().now().since(manifest.first_seen_at);
         let validity =
             if tags.tags.iter().any(|one| one.tag.is_some()) { TAGS_VALIDITY } else { limits::NOT_HERE_TTL.min(age) };

@@ -38,8 +38,9 @@ impl SharedContent {
         Self { warm_up, attempts, pending: ConcurrencyLimits::new(8 * PENDING_MAX, PENDING_MAX) }
     }
 
-    /// Called when the upstream `by` has served a digest. Fetches the digest in the background for the registry's other
-    /// upstreams whose manifests refer to it. Never waits. `manifest` holds the bytes if the content is a manifest.
+    /// Called after the upstream `by` has served `digest`. Images at the registry's other upstreams may contain the
+    /// same digest, for example as a common base layer. This caches the digest for those upstreams too, in the
+    /// background. `manifest` holds the bytes if the content is a manifest.
     pub fn served(&self, permit: &Permit, by: UpstreamId, digest: &Digest, manifest: Option<&[u8]>) {
         let metadata = &self.warm_up.metadata;
         let repository = permit.repository();
@@ -50,8 +51,8 @@ impl SharedContent {
                 continue;
             }
             let Some(place) = self.pending.try_take(&permit.group()) else { return };
-            // If the content is a manifest, its child descriptors are cached for this upstream right away, because the
-            // client requests the children before the background fetch ends.
+            // If the content is a manifest, note right away that this upstream also refers to the manifest's children,
+            // such as its layers. The client will request them before the background fetch of the manifest ends.
             metadata.insert_children(
                 view,
                 repository,

@@ -11,8 +11,8 @@ use roadstead_proto::image::digest::Digest;
 use crate::metadata_cache::MetadataCache;
 use crate::resolve::CauseOf;
 
-/// A rule can replace the requested repository with another one. If that one is known to have `digest`, this returns
-/// the authorisation to pull from it. Does no I/O.
+/// A rule can redirect pulls of one repository to a replacement repository. If a replacement is known to have `digest`,
+/// this returns the authorisation to pull from the replacement. Does no I/O.
 pub fn in_memory(metadata: &MetadataCache, permit: &Permit, digest: &Digest) -> Option<Permit> {
     permit.replacements().into_iter().find(|other| metadata.knows(other.registry(), other.repository(), digest))
 }

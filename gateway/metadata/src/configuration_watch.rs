@@ -64,8 +64,8 @@ impl Snapshots {
         Self { observer: Box::new(observer), ..self }
     }
 
-    /// Time since this gateway last heard from the metadata. It would not know of a token that was revoked within that
-    /// time.
+    /// Time since this gateway last heard from the metadata store. The gateway may have missed changes from that
+    /// period, such as the revocation of a token.
     pub fn disconnected_for(&self) -> Duration {
         self.clock.monotonic().since(Monotonic(self.last_event.load(Ordering::Relaxed)))
     }
@@ -141,8 +141,9 @@ impl Snapshots {
             }
             match ended {
                 MetaError::Compacted => {
-                    // Changes were missed, so the cached rows must be dropped. That happens only after a successful
-                    // reload, because the gateway has nothing else to serve from while the metadata is unavailable.
+                    // The gateway has missed changes, so it reloads the configuration and drops its cached metadata
+                    // rows. If the reload fails, the rows are kept, because pulls depend on them while the metadata
+                    // store is unavailable.
                     if let Ok(loaded) = self.reload(Revision(0)).await {
                         notify(None);
                         revision = loaded;

@@ -85,8 +85,8 @@ impl TokenIndex {
 pub struct RegistryView {
     /// In an `Arc`, because a pull gets its own `RegistryView` when rules exclude some of the upstreams.
     pub registry: Arc<Registry>,
-    /// The registry's name in logs. It must not appear in responses, because it depends on the names that other tenants
-    /// have chosen and could reveal them.
+    /// The registry's name in logs. It is made unique across all tenants, so it can reveal which names other tenants
+    /// use. It must therefore not appear in responses.
     pub label: Arc<Label>,
     /// The registry's upstreams, in the order in which they are asked.
     pub upstreams: Vec<Arc<UpstreamView>>,
@@ -104,14 +104,14 @@ pub struct RegistryView {
     without_host: Option<Arc<RegistryView>>,
 }
 
-/// An upstream with its credentials decrypted. An upstream that is shared between groups (tenants) has separate views
-/// for the other groups.
+/// An upstream as one group (tenant) uses it, with its credentials decrypted. If several groups share an upstream, each
+/// has its own `UpstreamView` of it.
 #[derive(Debug, Clone)]
 pub struct UpstreamView {
     pub upstream: Upstream,
     pub policy: Arc<UpstreamPolicy>,
-    /// The upstream's name in logs and metrics. It must not appear in responses, because it depends on the names that
-    /// other tenants have chosen and could reveal them.
+    /// The upstream's name in logs and metrics. It is made unique across all tenants, so it can reveal which names
+    /// other tenants use. It must therefore not appear in responses.
     pub label: Arc<Label>,
     /// The group that uses the upstream through this view. `None` if that is the group that owns the upstream.
     pub other_group: Option<GroupId>,
@@ -172,8 +172,10 @@ impl RegistryView {
     }
 
     /// Splits a name such as `quay.io/team/app` into host and repository. As in Docker, the first segment is a host if
-    /// it contains a dot. Returns `None` if there is no host. Also returns `None` if no upstream serves the host but an
-    /// upstream claims the whole name as one of its repositories.
+    /// it contains a dot.
+    ///
+    /// Returns `None` if the name has no host. A repository name may contain a dot too, as in `my.team/app`. So this
+    /// also returns `None` if no upstream serves that host and an upstream's rules claim the whole name.
     pub fn split_host(&self, name: &RepositoryName) -> Option<(Namespace, RepositoryName)> {
         let (host, rest) = name.as_str().split_once('/').filter(|(host, _)| host.contains('.'))?;
         let (host, rest): (Namespace, RepositoryName) = (host.parse().ok()?, rest.parse().ok()?);
@@ -210,9 +212,11 @@ impl RegistryView {
         }
     }
 
-    /// Returns `namespace`, the registry host named by the client, if it restricts the pull to one upstream.
-    /// `docker.io` is no restriction if only one upstream serves names without a host, and that upstream is not
-    /// declared as a mirror of any registry. The client then evidently uses this registry as its Docker Hub mirror.
+    /// A client can name the registry host that it wants (`namespace`), which normally restricts the pull to that
+    /// host's upstream. Returns the host if the restriction applies, and `None` otherwise.
+    ///
+    /// It does not apply to `docker.io` if a single upstream serves all names without a host and does not declare which
+    /// registry it mirrors. That upstream is then assumed to mirror Docker Hub.
     pub fn limiting<'a>(&self, namespace: Option<&'a Namespace>) -> Option<&'a Namespace> {
         let is_implied = |namespace: &Namespace| {
             UpstreamSettings::implies_hub(self.upstreams.iter().map(|view| &view.upstream.settings))
@@ -300,9 +304,11 @@ fn labels<'a>(
 }
 
 impl Snapshot {
-    /// Splits an image name into host and repository, as a pull from this registry does. If the host is neither well
-    /// known nor served by an upstream, it may be Roadstead's own address. Such a host is removed if the path prefix of
-    /// a Roadstead registry follows it, and so is that prefix.
+    /// Splits an image name into host and repository, as a pull from the registry `view` would.
+    ///
+    /// The name may begin with Roadstead's own address and a registry's path prefix, as in
+    /// `cache.example.com/team/alpine`. Both are then removed. A host is taken to be Roadstead's own only if it is not
+    /// a well-known registry and no upstream serves it.
     pub fn locate(&self, view: &RegistryView, image: ImageReference) -> ImageReference {
         let may_be_own = view.limiting(image.namespace.as_ref()).is_some_and(|host| {
             !host.is_well_known() && self.registries.values().all(|any| !any.namespaces.contains_key(host))

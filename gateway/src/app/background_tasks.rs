@@ -27,8 +27,8 @@ use super::services::{Services, TaskInputs};
 
 /// Starts all background tasks of the gateway. They run until `stop` is cancelled.
 ///
-/// The function is inlined into the binary's crate, which the `release` profile does not optimise. That shortens the
-/// first build.
+/// `#[inline]` shortens the build. It moves the code generation for these tasks into the binary's crate, which the
+/// `release` profile compiles without optimisation.
 #[inline]
 pub(super) fn start(
     services: &Services,
@@ -72,9 +72,10 @@ pub(super) fn start(
     tasks
 }
 
-/// Creates the background tasks that record requests. Their work grows with the number of pulls, so they must be
-/// optimised. This function must therefore not be inlined into the binary's crate, which is compiled without
-/// optimisation.
+/// Creates the background tasks that write the audit log, the statistics and other records of requests.
+///
+/// Do not mark this function `#[inline]`. Its tasks would then be compiled in the binary's crate, which is not
+/// optimised, and they do work for every pull.
 fn recording_tasks(services: &Services, audit: AuditTasks, stop: &CancellationToken) -> [BoxFuture<'static, ()>; 5] {
     // The statistics task stops after the audit log, because the audit writer still adds the last requests to the
     // statistics.

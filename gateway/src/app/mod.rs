@@ -163,8 +163,9 @@ impl Gateway {
             http_server::serve(listener, transport, Arc::new(public), requests, closed.clone(), config.drain_timeout);
         let ((), deadline) = tokio::join!(served, drain);
 
-        // Wait for the running downloads, then for the other gateways that stream them. The listener for other gateways
-        // closes only after the downloads have ended, because it is used to tell them to take over a download.
+        // Wait for the running downloads to end, and only then close the listener for other gateways. Those gateways
+        // stream the downloads through that listener, and are also told through it when they should take a download
+        // over.
         fetch.tasks.close();
         if tokio::time::timeout_at(deadline, fetch.tasks.wait()).await.is_err() {
             warn!("downloads are still running at the end of the drain timeout: they are aborted");

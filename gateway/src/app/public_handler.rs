@@ -26,8 +26,8 @@ use crate::pull::{PullAuthorizer, Puller, UnfinishedRequests};
 use crate::readiness_and_liveness;
 use crate::token_endpoint::TokenEndpoint;
 
-/// Handles requests on the public listener. Pulls do not go through a router, which would cost as much as a pull from
-/// memory; their paths have a parser of their own. Unknown paths also get a registry's error response, which clients
+/// Handles requests on the public listener. Pull paths are parsed by hand, because an HTTP router would take as long as
+/// serving the pull from memory. An unknown path gets an error in the registry format, which container clients
 /// understand.
 pub(super) struct PublicHandler {
     pub(super) puller: Arc<Puller>,
@@ -117,8 +117,9 @@ impl RequestHandler for PublicHandler {
 }
 
 impl PublicHandler {
-    /// Rewrites a request for `/PREFIX/v2…`, or for the token endpoint below `/PREFIX`, to the path that names the
-    /// virtual registry by its id. Returns the new URI and the prefix, or `None` for other paths.
+    /// Replaces a virtual registry's path prefix in a URI with the path that contains the registry's ID. This applies
+    /// to `/PREFIX/v2…` and to the token endpoint below `/PREFIX`. Returns the new URI and the prefix, or `None` for
+    /// other paths.
     fn by_number(&self, uri: &Uri) -> Option<(Uri, Prefix)> {
         let target = uri.path_and_query()?.as_str().strip_prefix('/')?;
         let (prefix, rest) = target.split_at(target.find('/')?);

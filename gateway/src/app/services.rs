@@ -84,7 +84,7 @@ pub(super) struct Services {
     pub(super) backups: Arc<Backups>,
 }
 
-/// Values that are not shared: each is moved into one background task.
+/// The values that are created at startup and then moved into the background tasks.
 pub(super) struct TaskInputs {
     pub(super) audit_tasks: AuditTasks,
     pub(super) audit_retention: AuditRetention,
@@ -316,8 +316,8 @@ fn open_audit(
         format: SegmentFormat::new(keyring),
         space: Arc::clone(&space),
         sequence: random_number(),
-        // The audit log leaves half as much disk space free as cached images must. It can thus still be written when
-        // images have filled the disk.
+        // The audit log may still be written when images have filled the disk: it needs only half of the free space
+        // that is required for storing images.
         floor: FreeSpaceFloor(config.min_free_bytes / 2),
     };
     let opened = audit::open(
@@ -347,8 +347,8 @@ fn clock_check(fetch: &FetchServices, clock: Arc<ReferenceClock>) -> ClockCheck 
     ClockCheck { clock, session, store, client, snapshots, metrics: metrics.cache, asked_at }
 }
 
-/// A random number for names that must be unique. An error of `getrandom` is ignored: without randomness, the process
-/// could not have created its secrets earlier.
+/// A random number for names that must be unique. `getrandom` is not expected to fail here, because it has already
+/// worked when the process created its secrets.
 fn random_number() -> u64 {
     getrandom::u64().unwrap_or_default()
 }

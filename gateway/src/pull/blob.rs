@@ -94,8 +94,8 @@ impl BlobResponder<'_> {
             Selection::Parts(parts) => parts.clone(),
         };
         let (source, bytes) = ClientBody::open(self.blobs, &self.ongoing, source, ranges).await.map_err(failed)?;
-        // While a blob is being downloaded, only its last bytes are held back until the digest is verified. A range may
-        // thus contain unverified bytes, and HTTP caches must not store it.
+        // A blob's digest can be verified only at the end of its download. A range that is served during the download
+        // may therefore contain unverified bytes, so HTTP caches must not store it.
         let is_unverified = !matches!(selection, Selection::Whole) && source.object().is_none();
         let mut response = self.render(digest, head(&content_headers, source.status, size), selection, bytes, uri);
         if is_unverified {
@@ -114,9 +114,9 @@ impl BlobResponder<'_> {
         source: &mut BlobSource,
         ranges: &str,
     ) -> Result<Selection, PullError> {
-        // `Content-Range` needs the blob's size, so it is looked up if a chunked upstream response did not state it.
-        // Answering with the whole blob instead is not safe. containerd requests several ranges in parallel and checks
-        // only the first response for a 206, which another gateway may have sent.
+        // A 206 response needs the blob's size for `Content-Range`, so an unknown size is looked up. Falling back to a
+        // 200 with the whole blob would be unsafe: containerd requests several ranges in parallel, and assumes that all
+        // are honoured if the first one was, possibly by another gateway.
         if source.size.is_none()
             && let Ok((Some(size @ 1..), _)) = Box::pin(self.blobs.size(permit, digest)).await
         {
@@ -124,9 +124,9 @@ impl BlobResponder<'_> {
         }
         let Some(size) = source.size else { return Ok(Selection::Whole) };
         let selection = range::select(Some(ranges), size).map_err(|range::Unsatisfiable| PullError::Range { size })?;
-        // If a request for `bytes=0-` is for a large blob that is still being downloaded, it is answered with 200
-        // instead of 206. After a 206, containerd would request the rest in parallel ranges. Those cannot arrive sooner
-        // than the download, and if there is no room to keep the blob, each range would download it again.
+        // While a large blob is still being downloaded, `Range: bytes=0-` gets a 200 instead of a 206. A 206 would make
+        // containerd request the rest in parallel ranges, which cannot arrive faster than the download. If the cache
+        // has no room for the blob, each of those ranges would even download it again.
         let is_large_download = source.object().is_none() && size > limits::SPOOL_MEMORY_PER_DOWNLOAD;
         Ok(if is_large_download && selection == Selection::Part(0..size) { Selection::Whole } else { selection })
     }

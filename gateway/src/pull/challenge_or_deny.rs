@@ -60,8 +60,8 @@ impl PullAuthorizer {
         };
         let (principal, permit) = match permit {
             Err(error) if error.is_about_credentials() => {
-                // Invalid credentials are ignored if anonymous pulls are allowed: clients also send their
-                // credentials for other registries.
+                // The credentials were refused, so the pull is tried anonymously. A client may have sent credentials
+                // that are meant for another registry.
                 match self.permit(&snapshot, &Principal::Anonymous, pull, head) {
                     Err(anonymous) if anonymous.is_about_credentials() => (principal, Err(error)),
                     permit => (Some(Principal::Anonymous), permit),
@@ -85,13 +85,13 @@ impl PullAuthorizer {
         OngoingPermit::new(permit.clone(), Arc::clone(&self.snapshots), principal, self.anonymous_pull.applies(head))
     }
 
-    /// Handles `/v2/`. Clients authenticate only if this response is a 401 challenge. A client without credentials then
-    /// requests an anonymous token, which is valid for registries that allow anonymous pulls. Invalid credentials are
-    /// always refused, because `docker login` checks a password in this way.
+    /// Handles `/v2/`, whose response tells a client whether to authenticate. After a 401 challenge, a client without
+    /// credentials requests an anonymous token. Invalid credentials are always refused here, because `docker login`
+    /// uses this request to check a password.
     ///
-    /// With `AnonymousPull::Local`, local clients need no token. They are still challenged once any token besides the
-    /// admin token exists. Without a challenge, docker and podman would not send their credentials, and their pulls
-    /// would count as anonymous.
+    /// With `AnonymousPull::Local`, local clients may pull without credentials. They are challenged nevertheless if a
+    /// token other than the admin token exists. Otherwise docker and podman would never send such a token, and their
+    /// pulls would count as anonymous.
     pub(super) async fn ping(&self, registry: Option<RegistryId>, request: RequestHead<'_>) -> Result<(), PullError> {
         let RequestHead { head, client, .. } = request;
         let snapshot = self.snapshots.current();
@@ -111,8 +111,8 @@ impl PullAuthorizer {
             std::pin::pin!(self.authenticator.authenticate(&head.headers, snapshot, client, &*self.clock));
         let principal = match futures::poll!(&mut authentication) {
             Poll::Ready(principal) => principal,
-            // Authentication has to wait for an identity provider. The client is still unknown, so the request counts
-            // against the limit of its address.
+            // Authentication has to wait for an identity provider. Meanwhile the client's identity is unknown, so the
+            // request counts towards the limit on unfinished requests for its IP address.
             Poll::Pending => {
                 let _slots = self.unfinished.admit(&address_key(client), Authentication::Anonymous, &head.headers)?;
                 authentication.await
@@ -123,7 +123,8 @@ impl PullAuthorizer {
                 Err(PullError::Disconnected)
             }
             Ok(principal) => {
-                // A JWT is skipped here: the use of the credentials was recorded when the JWT was issued.
+                // Record that the client's credentials were used. For a JWT, that was already done when the JWT was
+                // issued.
                 if let Principal::Authenticated(principal) = &principal
                     && !principal.has_jwt()
                 {
@@ -144,8 +145,8 @@ impl PullAuthorizer {
 
     /// The error that asks the client to sign in.
     fn challenge(&self, reason: ChallengeReason, head: &Parts) -> PullError {
-        // The challenge points to the token endpoint below the base path that the client used. If that path belongs to
-        // a virtual registry, its token endpoint knows which registry a bare image name refers to.
+        // The challenge names the token endpoint under the same base path as the request. Each virtual registry has its
+        // own base path, so the token endpoint can tell from its URL which registry the image name belongs to.
         let (base, address) = as_written(head);
         let api = format!("{}{base}", self.public_url.of(head));
         PullError::SignIn { reason, challenge: challenge::bearer(&api, reason, address.as_ref()) }
@@ -221,8 +222,9 @@ fn covers(principal: &Principal, pull: &Pull) -> bool {
     }
 }
 
-/// The API's base path and the repository, as the client wrote them in the URL. If the client addressed the registry by
-/// a path prefix, the registry's ID is left out, because it would reveal that a registry with that prefix exists.
+/// Returns the API's base path and the repository, as the client wrote them in the URL. A registry's path prefix has
+/// been replaced with its ID before this call. The prefix is restored here, because an ID in the response would reveal
+/// that the registry exists.
 fn as_written(head: &Parts) -> (String, Option<RepositoryAddress>) {
     let prefix = head.extensions.get::<Prefix>();
     let address = match route::parse(&head.method, head.uri.path(), None) {

@@ -89,8 +89,8 @@ pub(super) enum RequestedContent {
     Referrers,
 }
 
-/// OCI error codes (distribution specification, "Error Codes"), and those of the reference implementation that fit
-/// better.
+/// The error codes of the distribution specification ("Error Codes"), plus some more specific codes of its reference
+/// implementation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 enum OciCode {
@@ -150,9 +150,9 @@ impl PullError {
         matches!(self, Self::SignIn { .. } | Self::IdentityUnavailable | Self::Disconnected)
     }
 
-    /// The error as a `FetchError`, for deciding whether to try the image under another repository name. A denial by a
-    /// rule counts as "not found", unless it is only temporary. `None` for errors that have nothing to do with
-    /// fetching.
+    /// Converts the error to a `FetchError`, from which the caller decides whether to try another repository name. A
+    /// permanent denial by a rule becomes "not found". Returns `None` for a temporary denial, and for errors that are
+    /// unrelated to fetching.
     pub(super) fn fetch_error(&self) -> Option<FetchError> {
         match self {
             Self::Fetch { error, .. } | Self::UnprovenNotFound { error, .. } => Some(error.clone()),

@@ -126,8 +126,8 @@ impl Puller {
             Box::pin(self.refused_sign_ins.add(request.client, id)).await;
         }
         if let Err(PullError::UnknownNamespace { registry_id, registry, namespace, .. }) = &result {
-            // Log the refusal here, because a client silently falls back to the upstream registry when its mirror
-            // refuses it.
+            // The refusal is logged because nobody would notice it otherwise: when a mirror refuses a request, the
+            // client silently pulls from the original registry.
             warn!(
                 request = ?id, %registry, %namespace,
                 "a mirror request is refused, and the client pulls past the cache: no upstream of the registry stands for its `ns`"
@@ -235,9 +235,9 @@ impl Puller {
         response
     }
 
-    /// Runs `answer`, which handles a request to the token endpoint, the management API or the web interface. Refuses
-    /// the request if its client has too many unfinished ones. If anonymous requests have used up the limit of the
-    /// client's address, a request with valid credentials is still served.
+    /// Runs `answer` under the limit on unfinished requests per IP address. This is used for the token endpoint, the
+    /// management API and the web interface. Requests with valid credentials can use a second limit, so anonymous
+    /// requests from the same address cannot lock them out.
     pub(crate) async fn with_request_limit<F: Future<Output = Response>>(
         &self,
         request: IncomingRequest,
@@ -250,8 +250,8 @@ impl Puller {
             .map_or_else(|_| (admit(Authentication::SignedIn), true), |slots| (Ok(slots), false));
         let Ok(slots) = slots else { return render(&PullError::TooManyRequests, &id) };
         let mut answer = pin!(maybe_done(answer(request)));
-        // Tokens and browser sessions are verified without any await, so after the first poll `authorized` shows
-        // whether the request has valid credentials.
+        // `answer` is polled once so that it checks the credentials and stores the result in `authorized`. One poll is
+        // enough, because tokens and browser sessions are verified without waiting.
         let _ = futures::poll!(&mut answer);
         if must_sign_in && !authorized.is_signed_in() {
             return render(&PullError::TooManyRequests, &id);
@@ -262,9 +262,9 @@ impl Puller {
         response
     }
 
-    /// Responds from memory, without waiting. Only fresh manifests can be served in this way. If the name stands for
-    /// another repository (Docker Hub's `library/…`, or one that a rule substitutes), `permit` is updated to authorise
-    /// that repository.
+    /// Serves a fresh manifest from memory, without waiting. The manifest may come from another repository than the
+    /// requested one: `library/alpine` for `alpine`, or a replacement that a rule names. `permit` is then updated to
+    /// authorise that repository.
     fn answer_from_memory(
         &self,
         pull: &Pull,
@@ -308,8 +308,8 @@ impl Puller {
         }
     }
 
-    /// Executes a pull. If rules substitute other repositories for the requested one, a request by digest is tried in
-    /// those too. Afterwards `permit` authorises the repository whose result is returned.
+    /// Executes a pull. If a rule replaces the requested image with one from another repository, a digest may belong to
+    /// either repository, so both are searched. Afterwards `permit` authorises the repository whose result is returned.
     async fn execute_meaning(
         &self,
         pull: &Pull,

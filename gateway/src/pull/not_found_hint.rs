@@ -22,8 +22,9 @@ pub(super) fn fetch_error(
     error: FetchError,
 ) -> PullError {
     let last = permit.registry().upstreams.last().map(|view| &view.upstream.settings.name);
-    // If the last upstream sent a 404 that may have come from a proxy, the client gets a 404 too. Referrers requests
-    // are exempt, because there a 404 would tell the client that Roadstead has no referrers API.
+    // The last upstream sent a 404, but possibly from a proxy in front of it, so it counted as a failure. The client
+    // still gets a 404. Referrers requests are the exception: there, a 404 would mean that Roadstead has no referrers
+    // API.
     if content != RequestedContent::Referrers
         && let FetchError::Upstream { upstream, fault: UpstreamFault::Status { status, .. } } = &error
         && (*status, Some(upstream)) == (StatusCode::NOT_FOUND, last)
@@ -56,7 +57,7 @@ pub(super) fn hint(permit: &Permit) -> Option<String> {
     }
     let upstreams = &permit.registry().upstreams;
     let has_hub = upstreams.iter().any(|view| view.upstream.settings.is_docker_hub());
-    // An upstream that is not declared as a mirror of any registry may still be a mirror of Docker Hub.
+    // An upstream without the setting `stands_for` does not say which registry it mirrors, so it may mirror Docker Hub.
     let may_have_hub =
         permit.other_owner().is_none() && upstreams.iter().any(|view| view.upstream.settings.stands_for.is_none());
     let repository = permit.repository();

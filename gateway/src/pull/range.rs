@@ -26,15 +26,15 @@ const UNORDERED_PARTS_MAX: usize = 16;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unsatisfiable;
 
-/// The `Range` header of a GET request for the content with this entity tag. `None` if `If-Range` has another validator: the client
-/// has a part of other content, and needs the whole (RFC 9110 §13.1.5).
+/// Returns the request's `Range` header, if it applies. It does not apply if `If-Range` differs from `etag`: the
+/// client's partial copy is then of other content, so it needs the whole body (RFC 9110 §13.1.5).
 pub(super) fn requested<'a>(headers: &'a HeaderMap, etag: &HeaderValue) -> Option<&'a str> {
     let value = headers.get(RANGE)?;
     headers.get(IF_RANGE).is_none_or(|validator| validator == etag).then(|| value.to_str().unwrap_or("bytes"))
 }
 
-/// Parses the header's value for a body of `size` bytes. A malformed byte range is an error: a client that requests a
-/// part and gets the whole may append it to the part that it has.
+/// Parses a `Range` header for a body of `size` bytes. A malformed byte range is an error. If the whole body were sent
+/// instead, a client that resumes a download might append it to its partial copy.
 pub fn select(value: Option<&str>, size: u64) -> Result<Selection, Unsatisfiable> {
     let Some((unit, ranges)) = value.and_then(|value| value.split_once('=')) else {
         let is_bytes = |value: &str| value.trim_start().get(..5).is_some_and(|unit| unit.eq_ignore_ascii_case("bytes"));

@@ -28,7 +28,8 @@ pub struct RequestHead<'a> {
 }
 
 impl RequestHead<'_> {
-    /// Whether the request has a JWT. Clients use a JWT until it is refused, so a refused JWT is not a failed sign-in.
+    /// Whether the request's credentials are a JWT. A refused JWT does not count as a failed sign-in, because clients
+    /// normally keep using one until it has expired and is refused.
     pub(super) fn has_jwt(&self) -> bool {
         let credentials = self.head.headers.get(AUTHORIZATION).and_then(|value| Presented::parse(value.to_str().ok()?));
         credentials.is_some_and(|credentials| CredentialKind::of(credentials.secret().expose()) == CredentialKind::Jwt)
@@ -86,9 +87,9 @@ pub(super) struct OtherImage {
 }
 
 impl OtherImage {
-    /// Returns the image that was served in place of the requested one, or `None` if there was no substitution. Also
-    /// `None` if a one-word name such as `alpine` was not found under `library/` either, so that the audit log keeps
-    /// the name as the client wrote it.
+    /// Returns the image that was served in place of the requested one, if any. The fallback from `alpine` to
+    /// `library/alpine` counts only if it found the image. After a "not found" (`is_missing`), the audit log thus shows
+    /// the name that the client wrote.
     pub(super) fn of(pull: &Pull, permit: &Permit, is_missing: bool) -> Option<Self> {
         let is_replacement = permit.replaced().is_some();
         (is_replacement || (*permit.repository() != pull.repository && !is_missing)).then(|| Self {

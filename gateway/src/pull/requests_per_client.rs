@@ -13,15 +13,15 @@ use super::error::PullError;
 /// A request with large headers counts as several requests towards its client's limit: one more for every
 /// `HEADER_PART_BYTES` bytes. The headers stay in memory while the request waits.
 const HEADER_PART_BYTES: usize = 4 * 1024;
-/// The limit on unfinished requests for all clients together is this many times the limit for one client. As the total
-/// fills up, each client may have fewer, so that room remains for further clients.
+/// The limit on the unfinished requests of all clients together, as a multiple of the limit for one client. The limit
+/// for one client shrinks as the total is approached, so that new clients still find room.
 const BUSY_CLIENTS: usize = 10;
 
 /// Limits the unfinished requests of each client, except for those that are answered from memory at once.
 pub(crate) struct UnfinishedRequests {
     signed_in: ConcurrencyLimits<ClientKey>,
-    /// Anonymous clients are limited separately, so that one of them with many addresses cannot lock out the signed-in
-    /// clients.
+    /// The limits for anonymous clients. They are separate from `signed_in`, so that an attacker with many IP addresses
+    /// cannot lock out signed-in clients.
     others: ConcurrencyLimits<ClientKey>,
 }
 

@@ -23,7 +23,7 @@ use super::metrics::PullMetrics;
 /// What the headers of a response depend on.
 pub(super) struct ResponseHead<'a> {
     pub(super) content_headers: ContentHeaders,
-    /// Replaces the media type of the content.
+    /// If set, overrides the `Content-Type` in `content_headers`. Multipart responses use this.
     pub(super) media_type: Option<&'a str>,
     pub(super) status: CacheStatus,
     /// The size of the whole body in bytes, if `content_headers` does not state it. If neither does, the response has

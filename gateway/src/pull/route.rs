@@ -32,7 +32,8 @@ pub struct Pull {
     /// name, or from the `ns` parameter that containerd sends to mirrors.
     pub namespace: Option<Namespace>,
     pub repository: RepositoryName,
-    /// The full name, if it begins with a host such as `quay.io/`. The scope of a token refers to this name.
+    /// The repository name including its host, such as `quay.io/org/app`, if the client wrote it that way. The scope of
+    /// the client's token then has this name too.
     pub with_host: Option<RepositoryName>,
     /// The requested content.
     pub operation: Operation,
@@ -51,8 +52,8 @@ impl Pull {
         self.operation.reference().map_or_else(|| repository.to_string(), |reference| full_name(repository, &reference))
     }
 
-    /// If the repository name begins with the prefix of a virtual registry or with an upstream's host, moves these into
-    /// `registry` and `namespace`.
+    /// Strips leading segments that are not part of the repository name. A virtual registry's path prefix sets
+    /// `registry`, and an upstream's host, such as `quay.io`, sets `namespace`.
     pub(super) fn locate(&mut self, snapshot: &Snapshot, mirror_registry: Option<RegistryId>) {
         if self.registry.is_none()
             && let Some(address) =

@@ -49,8 +49,8 @@ pub fn address(name: &str) -> String {
 
 pub fn serve(name: &str, version: Option<&str>) -> Option<Response> {
     let asset = Asset::find(name)?;
-    // The file is cacheable only if it has the requested hash. During an upgrade, the page may have come from a gateway
-    // with another version.
+    // Browsers may cache the file only if the hash in the URL matches it. The hashes can differ during an upgrade, when
+    // the page came from a gateway of another version.
     let caching = if version == Some(asset.version()) { "public, max-age=31536000, immutable" } else { "no-store" };
     Some(([(CONTENT_TYPE, asset.media_type), (CACHE_CONTROL, caching)], asset.content).into_response())
 }

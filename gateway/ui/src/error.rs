@@ -50,8 +50,8 @@ impl PageError {
         if let Some(text) = body["error"].as_str() {
             return Self { field: text.split(' ').next().map(str::to_owned), ..Self::new(status, text) };
         }
-        // Only the cause is kept. The API's message begins with the status:
-        // `503 Service Unavailable: the metadata nodes …`.
+        // The API's message looks like `503 Service Unavailable: <cause>`. The status is stripped, and only the cause
+        // is kept.
         let text = body["message"].as_str().unwrap_or_default();
         Self::new(status, text.split_once(": ").map_or("", |(_, cause)| cause))
     }

@@ -12,8 +12,8 @@ use crate::browser::{Browser, NOTICE, THEME};
 use crate::components::Sign;
 use crate::error::Result;
 
-/// Each menu entry: its label, and the path segments after `/ui/` of the pages that belong to it. The entry links to
-/// the first of them.
+/// The menu entries. Each has a label and the sections that belong to it, such as `registries` for `/ui/registries`. An
+/// entry links to its first section.
 const MENU: [(&str, &[&str]); 7] = [
     ("Overview", &[""]),
     ("Registries", &["registries", "upstreams"]),

@@ -131,8 +131,8 @@ impl WebInterface {
             caller => caller?,
         };
         let has_ended = match self.backend.sessions.is_signed_out(&caller, cookie.ends_at).await {
-            // The token's ID is compared too, because a revoked token can be created again with the same value. That
-            // must not revive old sessions.
+            // The session also ends if the token's ID differs from the one in the cookie. A revoked token can be
+            // created again with the same value but a new ID, and that must not revive its old sessions.
             Ok(is_signed_out) => is_signed_out || caller.token_id != token_id.parse().ok(),
             // Signing out is allowed while the metadata store is unreachable, so that the browser can at least delete
             // its cookie.

@@ -1,11 +1,11 @@
-//! Writes backups of the metadata to the object store of this region, and reads one for a restore.
+//! Writes backups of the metadata to this region's object store, and reads them for a restore.
 //!
-//! In each region, the gateway that has been in the cluster longest writes them. All gateways list them, so the store
-//! is the only record of which backups exist. A backup is a raft snapshot of the metadata, split into parts. Each part
-//! is compressed, and encrypted under its own name.
+//! A backup is a raft snapshot, split into parts. Each part is compressed and then encrypted, and the encryption is
+//! bound to the part's name. In each region, the longest-running gateway writes the backups. There is no index of
+//! backups: gateways find them by listing the store.
 //!
-//! A backup counts only if the secret key decrypts it, because anyone with write access to the store can create objects
-//! with such names.
+//! A backup is ignored unless the cluster's secret key decrypts it, because anyone with write access to the store can
+//! create objects that look like backups.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read as _, Write};
@@ -128,8 +128,8 @@ impl Backups {
         let Some(interval) = self.interval else { return };
         let pause = limits::CHECK_EVERY.min(interval);
         let mut next_attempt = Instant::now() + pause;
-        // Each process writes one backup even if a recent one exists. That one may predate a restore or a new
-        // secret key, or belong to a former owner of the store.
+        // A process writes its first backup even if the store already has a recent one. That existing backup may date
+        // from before a restore or a change of the secret key, or come from another cluster that used the store before.
         let mut has_written = false;
         loop {
             has_written &= !self.owner.objects.has_other_owner();
@@ -155,8 +155,8 @@ impl Backups {
         }
     }
 
-    /// Whether the secret key decrypts a backup. A failed read is not remembered, because the store may be unavailable
-    /// or may have archived the object.
+    /// Whether the cluster's secret key decrypts a backup. A backup that fails to decrypt is remembered and not read
+    /// again. One that cannot be read is tried again next time, because the store may have been unavailable.
     async fn is_own(&self, backup: &Backup) -> bool {
         if self.foreign.lock().contains(&backup.name) {
             return false;
@@ -291,8 +291,9 @@ pub async fn check_key(store: &ClusterObjects, keyring: &Keyring, backup: &Backu
 }
 
 /// Selects the backups to delete. `own` lists the complete backups that the current secret key decrypts, newest first.
-/// No backup is deleted for its age alone, so the last ones survive even if new backups keep failing. If the key does
-/// not decrypt a backup, that backup may belong to an earlier key. It is kept until `own` has newer backups from
+///
+/// A complete backup is deleted only when enough newer ones exist, so some remain even if new backups keep failing. One
+/// that is not in `own` may have been written with an earlier key. It is kept until `own` has newer backups from
 /// `KEPT_DAYS` different days.
 fn unneeded<'a>(backups: &'a [Backup], own: &[&Backup]) -> Vec<&'a Backup> {
     let mut last_of_days = own.to_vec();

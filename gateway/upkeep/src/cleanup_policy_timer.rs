@@ -1,8 +1,8 @@
 //! Deletes cached images according to the age limit in each group's cleanup policy.
 //!
-//! In each region, the gateway that has been in the cluster longest starts a cleanup when one is due, or when another
-//! region has begun one. The metadata store selects the images to delete. It spares those that a rule pins or holds
-//! back, and those that are configured as protected.
+//! In each region, the longest-running gateway starts a cleanup when one is due, or when another region has begun one.
+//! The metadata store selects the images to delete. It keeps images that are configured as protected, and images that a
+//! rule still serves because it pins a tag or delays its updates.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -92,7 +92,8 @@ impl AgeLimits {
         Ok(policies.iter().find(|policy| policy.group == group).and_then(|policy| policy.last_run))
     }
 
-    /// Writes an audit record of a finished cleanup. GitLab sends an email at this point, but Roadstead sends no mail.
+    /// Writes an audit record of a finished cleanup. The record takes the place of the email that GitLab's cleanup
+    /// policies send.
     async fn notify(&self, group: GroupId, at: Timestamp) {
         let object = ObjectLine { kind: "cleanup_policy".to_owned(), id: None, name: None };
         let record = ChangeRecord::by_system(at, "cleanup_policy.run", "ok".to_owned());

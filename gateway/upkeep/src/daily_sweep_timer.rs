@@ -14,8 +14,8 @@ use tracing::{debug, info};
 
 use roadstead_cache::cluster::clock_check::ClockCheck;
 
-/// The daily removal of obsolete rows is requested every hour, and the metadata nodes decide whether it is due. One
-/// request a day could come too early, because their clocks may lag behind this gateway's.
+/// The interval at which this gateway asks the metadata nodes to remove obsolete rows. They do so only once a day, by
+/// their own clocks. If the gateway asked only once a day, its request could arrive just too early.
 const HOUR_MILLISECONDS: u64 = 3600 * 1000;
 /// The gateway normally checks its clock against the `Date` of upstream responses. If none has confirmed the clock this
 /// long after startup, the gateway sends a request just to learn the time.
@@ -37,8 +37,9 @@ pub async fn run(meta: Arc<dyn MetaStore>, clock_check: Arc<ClockCheck>) {
         }
         let now = clock.now();
         let snapshot = snapshots.current();
-        // Expired tokens and audit records are deleted only if another server has confirmed the time. A gateway
-        // without pulls gets no upstream responses that would confirm it, so it requests the time.
+        // Expired tokens and audit records are deleted only after another server has confirmed this gateway's clock.
+        // Normally the `Date` header of upstream responses does that. An idle gateway gets no such responses, so it
+        // sends a request just to check the time.
         let has_expired = || snapshot.tokens.all().any(|token| token.expires_at.is_some_and(|at| at < now));
         if clock.confirmed().is_none() && (started.elapsed() >= IDLE_MAX || has_expired()) {
             clock_check.confirmed().await;

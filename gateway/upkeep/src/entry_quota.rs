@@ -26,11 +26,11 @@ use crate::metrics::UpkeepMetrics;
 /// Pause between two batches when cache entries are removed. It is needed because each batch makes the gateways discard
 /// their in-memory copies of metadata rows. Removing a million entries takes a quarter of an hour.
 const STEP_PAUSE: Duration = Duration::from_secs(1);
-/// If a group is over its quota, its cache entries are removed once they have been unused for this long. The time is
-/// halved repeatedly until enough entries are removed.
+/// If a group is over its quota, the first pass removes the cache entries that have been unused for this long. Each
+/// further pass halves the time, until enough entries are removed.
 const FIRST_ROUND_KEEPS: Duration = Duration::from_hours(32 * 24);
-/// No new cache entries are recorded for a group that has this many times its quota. Entries used in the last hour are
-/// never removed, so without this limit they could fill the disks of the metadata nodes.
+/// A group gets no new cache entries once it has this multiple of its quota. This hard limit protects the disks of the
+/// metadata nodes, because the normal cleanup never removes entries that were used in the last hour.
 const FULL_QUOTAS: u64 = 2;
 
 pub struct EntryQuota {
@@ -84,8 +84,8 @@ impl EntryQuota {
         let counts: HashMap<_, _> = self.meta.entry_counts(Consistency::Local).await?.0.into_iter().collect();
         let mut of_groups = HashMap::<_, GroupEntries>::new();
         for upstream in &configuration.upstreams {
-            // An upstream's `epoch` changes when its whole cache is invalidated. A count from before that change is
-            // ignored.
+            // An upstream's `epoch` changes when its whole cache is invalidated. A count from an earlier epoch covers
+            // only invalidated entries, so it is ignored.
             let count = counts.get(&upstream.id).filter(|count| count.epoch == upstream.epoch);
             for (group, cost) in count.into_iter().flat_map(|count| count.costs(upstream.group)) {
                 let entries = of_groups.entry(group).or_default();
@@ -107,8 +107,8 @@ impl EntryQuota {
             "a group exceeds its quota of cache entries: the entries that were unused for longest are dropped"
         );
         let mut keep = FIRST_ROUND_KEEPS;
-        // The loop stops at `LAST_USED_INTERVAL`, because the time of an entry's last use is not recorded more
-        // precisely.
+        // An entry's time of last use is only accurate to `LAST_USED_INTERVAL`. With a shorter `keep`, entries that are
+        // still in use could be removed.
         while keep >= limits::LAST_USED_INTERVAL {
             for upstream in &entries.upstreams {
                 self.drop_unused(group, *upstream, now.before(keep)).await?;

@@ -29,11 +29,12 @@ const DUE_CHECK_EVERY: Duration = Duration::from_secs(10);
 /// each of a thousand registries.
 const RUNS_MAX: usize = 32;
 const RUNS_OF_A_GROUP_MAX: usize = 4;
-/// How long a finished warm-up (a scheduled download of images) still counts against the limit on concurrent ones. This
-/// slows down the saving of results, because each saved result makes all gateways reload the configuration.
+/// How long a finished warm-up (a scheduled download of images) keeps its concurrency slot. The pause limits how often
+/// results are saved. That matters because each saved result makes all gateways reload the configuration.
 const PAUSE_AFTER_RUN: Duration = Duration::from_secs(1);
-/// Most failures of a warm-up that are logged. For a scheduled warm-up they are also saved in the configuration, which
-/// every gateway holds in memory.
+/// Maximum number of failed images that are logged for one warm-up (a download of images in advance). A scheduled
+/// warm-up also saves that many in the configuration. The limit is low, because every gateway holds the configuration
+/// in memory.
 pub const FAILURES_KEPT: usize = 10;
 const ERROR_CHARACTERS_MAX: usize = 300;
 

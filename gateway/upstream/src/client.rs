@@ -41,16 +41,16 @@ use crate::requests::deadline::Deadline;
 use crate::requests::host_in_errors;
 use crate::requests::statistics::{RequestCounter, StatisticsSink};
 
-/// How long parallel range requests to an upstream are avoided after it has ignored or refused one, or has sent a
-/// damaged layer. A host that reports overload also gets fewer connections for ranges and prefetches for this long.
+/// How long the gateway avoids parallel range requests to an upstream that has ignored or refused one, or has sent a
+/// damaged layer. After a 429 or 503, a host also gets fewer parallel ranges and prefetches for this long.
 pub(super) const RANGES_PAUSE: Duration = Duration::from_mins(10);
 
 /// The first pause before a request is repeated after a 429 or 503. The gateway's own parallel range requests and
 /// prefetches may have overloaded the host, and the pause gives them time to close. It doubles with each repeat.
 const FIRST_PAUSE_AFTER_REFUSAL: Duration = Duration::from_millis(100);
 const REFUSALS_MAX: u32 = 5;
-/// The pause before a request is repeated, once, after a 429 or 503 with `Retry-After`. The gateway closes its parallel
-/// range requests and prefetches meanwhile, in case they caused the overload.
+/// The pause before the single retry of a request that got 429 or 503 with `Retry-After`. During the pause, the gateway
+/// closes its parallel range requests and prefetches to the host, in case they caused the overload.
 const PAUSE_BEFORE_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) type ChallengeKey = (UpstreamId, SourceId, RepositoryName);
@@ -74,8 +74,8 @@ pub struct UpstreamClient {
     /// The last `WWW-Authenticate` challenge of each repository, so that later requests can authenticate without a 401
     /// first.
     pub(super) challenges: Remembered<ChallengeKey, SentChallenge>,
-    /// The last challenge of each upstream without credentials, for reuse with its other repositories. It is kept only
-    /// if it asked for nothing but the `pull` scope of its repository.
+    /// For each anonymous upstream, its last `WWW-Authenticate` challenge, which is reused for its other repositories.
+    /// A challenge is stored here only if it asks for a plain `pull` scope.
     pub(super) anonymous_challenges: Cache<(UpstreamId, SourceId), SentChallenge>,
     /// The upstreams that get no parallel range requests for now, because they have ignored or refused one. The value
     /// is how long this lasts.
@@ -146,8 +146,9 @@ impl UpstreamClient {
         self.exchange.check_address(url).await
     }
 
-    /// Whether a connection error for this URL could reveal details of a private network. This concerns the private
-    /// networks that the operator has allowed for upstreams.
+    /// Whether details of a connection error for this URL could tell a user something about a private network. That is
+    /// possible behind a proxy, or if the operator allows upstreams in private networks and the host has no purely
+    /// public address.
     pub async fn reveals_network(&self, url: &UpstreamUrl) -> bool {
         self.exchange.reveals_network(url).await
     }
@@ -157,8 +158,8 @@ impl UpstreamClient {
     pub fn open_fault(&self, view: &UpstreamView, circuit: Circuit, requester: &Requester) -> Option<UpstreamFault> {
         let fault = self.breakers.refusal(view, circuit, self.clock.monotonic())?;
         self.metrics.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());
-        // The pull's trace shows this refused request as if it had been sent and had failed. Users can read the trace,
-        // and a difference would reveal whether an internal host exists.
+        // No request is sent, but the pull's trace shows one that was sent and failed. Users can read the trace, and
+        // must not learn from the circuit breaker's state whether an internal host exists.
         trace::step(|| steps::asked(&view.upstream.settings.name));
         trace::step(|| fault.step(&view.upstream.settings.name));
         self.counter(view, requester).paused();
@@ -244,8 +245,8 @@ impl UpstreamClient {
             };
             SourceStatus { failure: Some(failure), ..SourceStatus::new(group, source) }
         };
-        // Problems with credentials may fill only half of the report. They are listed for days, and could otherwise
-        // crowd out a current outage.
+        // Credential failures are limited to half of the report's entries. They stay listed for days, and could
+        // otherwise crowd out a current outage.
         let refusals = self.guard.failures(now).chain(self.tokens.passwords.failures()).take(REPORTED_SOURCES_MAX / 2);
         refusals.chain(self.breakers.failures(now)).take(REPORTED_SOURCES_MAX).map(status).collect()
     }
@@ -291,8 +292,8 @@ impl UpstreamClient {
         self.hosts.get_or_default(&Origin::of(url))
     }
 
-    /// Reserves an extra connection for prefetching a blob. `None` if the host that serves the upstream's blobs has
-    /// recently reported overload, and accepts no further ones.
+    /// Reserves an extra connection for prefetching a blob. Returns `None` if the host of the upstream's blobs has
+    /// recently reported overload, and its reduced limit on extra connections is reached.
     pub fn speed_up(&self, view: &UpstreamView) -> Option<SpeedUp> {
         let own = || Origin::of(&view.upstream.settings.url.api(""));
         self.hosts.get_or_default(&self.blob_origins.get(&view.source).unwrap_or_else(own)).speed_up()
@@ -315,8 +316,9 @@ impl UpstreamClient {
         ) {
             return false;
         }
-        // Optional connections (parallel ranges, prefetches) are closed at the registry's own host too. Prefetches
-        // count towards that host until the target of the registry's blob redirects is known.
+        // Parallel ranges and prefetches are closed for two hosts: the one that refused the request, and the registry
+        // itself. The registry is included because a prefetch is attributed to it until the gateway learns where it
+        // redirects blob requests.
         let hosts = [url, &view.upstream.settings.url.api("")].map(|url| self.host(url).give_way(RANGES_PAUSE));
         let (pause, most) = match fault.retry_after() {
             Some(_) => (PAUSE_BEFORE_RETRY_AFTER, 1),

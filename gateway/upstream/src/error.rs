@@ -22,8 +22,9 @@ pub enum UpstreamMiss {
     Denied,
     /// The token endpoint refused an anonymous pull of this repository.
     TokenDenied,
-    /// 403 with the code `DENIED`, after a sign-in with the stored credentials. Many registries send this for
-    /// repositories that do not exist, so other upstreams are asked. A cached copy of the image is no longer served.
+    /// The registry accepted the stored credentials, but answered 403 with the code `DENIED`. Many registries answer
+    /// like this for a repository that does not exist, so the next upstream is asked. A cached copy of the image is no
+    /// longer served.
     Forbidden,
 }
 
@@ -133,8 +134,9 @@ const SEE_LOG: &str = "the gateway's log has the cause";
 const FOREIGN_REALM: &str = "is on another domain or lacks HTTPS, so the credentials were not sent; the upstream's setting \
                              `token_host` (--token-host) allows a host on another domain";
 
-/// The message for a request that the circuit breaker refused. After a connection failure it does not mention the
-/// pause, so that clients cannot use the difference to explore the internal network.
+/// The error message for a request that the open circuit breaker has refused. If the upstream was unreachable, the
+/// message is that of the original failure and does not mention the breaker. Otherwise clients could use the breaker's
+/// state to find out which internal hosts exist.
 fn after_pause(fault: &UpstreamFault) -> String {
     if fault.is_unreachable() {
         return fault.to_string();
@@ -187,7 +189,8 @@ impl UpstreamFault {
         matches!(self, Self::Full(_) | Self::QueueFull)
     }
 
-    /// Whether no response arrived, so that the cause may be the network of one gateway.
+    /// Whether the request got no response at all. The cause may then be this gateway's own network, and other gateways
+    /// may still reach the upstream.
     pub fn may_be_local(&self) -> bool {
         match self {
             Self::Paused { fault, .. } => fault.may_be_local(),
@@ -195,10 +198,10 @@ impl UpstreamFault {
         }
     }
 
-    /// Whether other requests for the same content would fail in the same way, so that they can be given this error
-    /// too. That is not so if this gateway is overloaded. It is not so for a request loop, which is detected by a
-    /// header that a client can forge. Pauses, rate limits and refused credentials are excluded too, because they end
-    /// at a set time.
+    /// Whether this error may also be returned to other requests for the same content, without asking the upstream
+    /// again. Three kinds of error may not. An overload of this gateway says nothing about the upstream. A request loop
+    /// is detected by a header that one client could forge. Pauses, rate limits and refused credentials have their own
+    /// expiry times.
     pub fn applies_to_others(&self) -> bool {
         let is_loop = matches!(self, Self::Denied(denial) if denial.status == StatusCode::LOOP_DETECTED);
         let is_pause = matches!(self, Self::Paused { .. } | Self::RateLimited { .. } | Self::CredentialsRefused(_));

@@ -23,8 +23,9 @@ pub enum Purpose {
     /// A request for a list or a signature. Only a 429 of the registry itself counts for the circuit breaker, because
     /// these requests often fail even at healthy registries.
     Optional,
-    /// A request that only saves work. Docker and containerd do not send such requests. No fault counts for the circuit
-    /// breaker, and the caller falls back to a standard request.
+    /// A request that may make a download unnecessary, such as a check whether a blob exists. Registries may not
+    /// support it, because docker and containerd never send it. So its failures do not count for the circuit breaker,
+    /// and the caller falls back to a standard request.
     Probe,
 }
 

@@ -1,6 +1,8 @@
-//! Lets load drivers on several machines share a job. They exchange lines of JSON over TCP: the joining driver sends a
-//! [`Greeting`]; the leading one sends a [`Job`], and gets a [`Sample`] each second until it ends. `null` in place of a
-//! job stops the running one. No clocks have to agree.
+//! Distributes a load test over several machines, each of which runs a load generator (a driver).
+//!
+//! The drivers exchange lines of JSON over TCP. A driver joins by sending a [`Greeting`] to the leading driver. The
+//! leader sends it a [`Job`], and receives a [`Sample`] each second until the job ends. To stop the job, the leader
+//! sends `null`. The clocks of the machines need not agree.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -32,8 +32,8 @@ pub(super) struct Plan {
     pub(super) servers: Vec<Server>,
     /// The images named on the command line. Empty if the test uses synthetic images.
     pub(super) images: Vec<String>,
-    /// The shell commands from `--on`. Each has the name of its event, a timed action in the scenario such as an
-    /// outage.
+    /// The `--on NAME=COMMAND` flags, as pairs of event name and shell command. The command runs when the scenario
+    /// reaches the event with that name.
     pub(super) commands: Vec<(String, String)>,
     pub(super) rounds: u32,
     /// Serves the synthetic images.
@@ -41,8 +41,8 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Notes for the report about the scenario's timed actions (events) that did nothing for lack of an `--on` command.
-    /// Without the notes, the report could show, for example, a failover that never happened.
+    /// Returns a warning for each scheduled event of the scenario that has no effect: it has no built-in action, and no
+    /// `--on` command was given for it. Without the warning, the report could show a failover that never happened.
     pub(super) fn events_without_effect(&self) -> Vec<String> {
         let idle = self.scenario.events().filter(|event| {
             event.rebuild.is_none()
@@ -139,13 +139,13 @@ impl Turn<'_> {
         }
     }
 
-    /// Resets the upstream, and warms the cache: if a load (a group of simulated clients) has `warm` set, its images
-    /// are pulled through each address of the server.
+    /// Prepares a measurement: resets the synthetic upstream, and warms the cache. For each load (a group of simulated
+    /// clients) with `warm` set, the images are pulled through every address of the server.
     async fn prepare(&self, drivers: &mut Drivers, is_cold: bool) -> anyhow::Result<()> {
         if let Some(upstream) = self.upstream {
-            // All versions of the images are pushed in advance, because another load driver may request a new tag
-            // slightly before the rebuild that creates it. They are pushed in reverse order, so that a tag that moves
-            // points at its first version.
+            // A scenario may rebuild its images during the test. All versions are pushed in advance, because another
+            // load-generating machine may request a new tag slightly early. The oldest version is pushed last, so that
+            // a tag shared by several versions starts at the oldest.
             for version in self.versions.iter().rev() {
                 version.push(upstream);
             }
@@ -260,7 +260,8 @@ impl Turn<'_> {
             }
             upstream.change(event.upstream.clone().unwrap_or_default()).await?;
         }
-        // The `--on` commands act on the server under test, so they are not run for the baseline without a cache.
+        // The baseline run pulls directly from the upstream, so it has no server under test. The `--on` shell commands
+        // act on that server, and are therefore skipped.
         if self.server.is_baseline {
             return Ok(());
         }
@@ -273,8 +274,9 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Adds to `cost` the processor time that the server's processes have used since `readings`. A process that is down
-    /// adds nothing, and one that has restarted counts from zero.
+    /// Adds to `cost` the CPU time that the server's processes have used since the last call. `readings` holds the
+    /// previous CPU time of each process, and is updated. An unreachable process is skipped, and a restarted one is
+    /// counted from zero.
     async fn read_monitors(&self, client: &reqwest::Client, readings: &mut [Option<f64>], cost: &mut Cost) {
         let read =
             futures::future::join_all(self.server.monitors.iter().map(|monitor| read_monitor(client, monitor))).await;

@@ -170,7 +170,8 @@ impl Args {
             self.load.apply(load);
         }
         scenario.check()?;
-        // The scenario's title may mention sizes or images that the command line has overridden.
+        // The scenario's title is dropped if the command line overrides the size of the load or the images, because the
+        // title may describe the original values.
         if self.load.changes_the_size() || !self.images.is_empty() {
             scenario.title.clear();
         }
@@ -238,8 +239,8 @@ impl Args {
         Ok(Some(roadstead))
     }
 
-    /// A sentence about the machine of each server. Reads every `--monitor` once, so that a wrong address fails before
-    /// the cache is warmed.
+    /// Returns one sentence for the report about the hardware of each server. This reads every `--monitor` source once,
+    /// so a wrong address fails before the test starts.
     async fn describe_machines(&self, servers: &[Server]) -> anyhow::Result<Vec<String>> {
         if self.start_roadstead {
             return Ok(vec![format!("Roadstead: the driver’s machine ({})", describe_machine())]);
@@ -318,8 +319,8 @@ async fn test(args: Args, has_begun: &Cell<bool>, stop: &CancellationToken) -> a
     Ok(if report.passed { ExitCode::SUCCESS } else { missed })
 }
 
-/// Completes at Ctrl-C. Once the loads have begun, the first Ctrl-C only stops them, and the future completes at the
-/// second.
+/// Waits until the user aborts the program with Ctrl-C. If the test has already begun, the first Ctrl-C only cancels
+/// `stop`, so that running pulls can complete. The function then returns at the second Ctrl-C.
 async fn interrupted(has_begun: &Cell<bool>, stop: &CancellationToken) -> std::io::Result<()> {
     tokio::signal::ctrl_c().await?;
     if has_begun.get() {

@@ -5,11 +5,12 @@ use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::Upstream;
 
-/// One version of all synthetic images of a scenario. A family is an `[[image]]` entry: images of the same shape.
+/// All synthetic images of a load test scenario, in one version. Each rebuild in the scenario produces a new
+/// `ImageSet`.
 #[derive(Clone, Debug, Default)]
 pub struct ImageSet {
-    /// The tag of all images. It is derived from their digests, so that a cache never answers with a manifest of an
-    /// earlier run.
+    /// The tag under which all these images are pushed. It is derived from their digests, so the tag of an earlier test
+    /// with other images is never reused and cannot be served from a cache.
     pub tag: String,
     /// Each image, with the name of its `[[image]]` entry in the scenario file, and its repository.
     images: Vec<(String, String, Image)>,
@@ -32,8 +33,8 @@ impl ImageSet {
         versions
     }
 
-    /// Returns a copy in which the images of the `[[image]]` entry named `only` have new content, as do all images
-    /// based on them. With `None`, all images get new content.
+    /// Returns a copy of the set in which images have new content. `only` restricts this to one `[[image]]` entry of
+    /// the scenario file, and to the entries that use it as their base. With `None`, all images change.
     fn rebuilt(&self, families: &[ImageFamily], seed: u64, only: Option<&String>) -> Self {
         let mut images: Vec<(String, String, Image)> = Vec::new();
         let mut changed: Vec<_> = only.into_iter().collect();
@@ -58,8 +59,9 @@ impl ImageSet {
         Self { tag: digest_of(digests.as_bytes())["sha256:".len()..][..12].to_owned(), images }
     }
 
-    /// The repositories of the named `[[image]]` entries (families), or of all entries if `families` is empty. The list
-    /// is in order of popularity, and interleaves the families so that each has popular images.
+    /// The repository names of the images to pull, the most popular first. `families` selects `[[image]]` entries of
+    /// the scenario file by name; if it is empty, all are selected. The list alternates between the entries, so that
+    /// each of them has popular images.
     pub fn repositories(&self, families: &[String]) -> Vec<String> {
         let wanted = self.images.chunk_by(|one, next| one.0 == next.0);
         let wanted = wanted.filter(|images| families.is_empty() || families.contains(&images[0].0));

@@ -25,16 +25,17 @@ pub struct Job {
     /// The names of all servers of the test, and which of them this job is for.
     pub servers: Vec<String>,
     pub server: usize,
-    /// Whether the job only fills the cache. Each driver then pulls all images through every address, without failover
-    /// to another address.
+    /// Whether this job only warms the cache before the measurement. Each load-generating machine then pulls every
+    /// image through every address of the server, without failing over to another address.
     pub is_warm_up: bool,
     /// The prefix of image names (host and path), for each address of the server.
     pub prefixes: Vec<String>,
     pub work: Vec<Work>,
-    /// The suffixes of image names (`:tag`), each with the time from which it is pulled. Sorted by time.
+    /// The tags to pull (as `:tag`), sorted by start time. The clients switch to each tag at its time, counted from the
+    /// start of the job.
     pub tags: Vec<(Span, String)>,
-    /// The index of this load driver, out of `drivers`. It handles simulated client or pull number `n` if `n % drivers`
-    /// equals this index.
+    /// The index of this load-generating machine, in `0..drivers`. Simulated clients and pulls are numbered, and this
+    /// machine runs those with `number % drivers == driver`.
     pub driver: u64,
     pub drivers: u64,
 }
@@ -49,7 +50,7 @@ pub struct Work {
 /// The pull counts and the processor use of one load-generating machine since its previous sample.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Sample {
-    /// The counts and latencies of pulls, one entry for each load of the job.
+    /// The counts and latencies of pulls, with one entry for each group of simulated clients in the job.
     pub tallies: Vec<Tally>,
     pub processor_seconds: f64,
     /// The fraction of the available processors that the driver used, from 0 to 1.
@@ -88,7 +89,8 @@ impl ProcessorUsage {
 struct Runners {
     load: Load,
     options: Options,
-    /// For each tag: the time from which it is pulled, and the full names, indexed by image and then by server address.
+    /// The image names to pull, with one entry per tag. An entry has the time at which the clients switch to that tag,
+    /// and the full names as `[image][server address]`.
     names: Vec<(Duration, Vec<Vec<ImageName>>)>,
     popularity: Popularity,
     is_warm_up: bool,

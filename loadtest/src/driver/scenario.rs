@@ -41,7 +41,8 @@ pub const BUILT_IN: &[(&str, &str)] = built_in!(
 #[serde(default, deny_unknown_fields)]
 pub struct Scenario {
     pub title: String,
-    /// How the synthetic upstream behaves when a load begins.
+    /// The initial settings of the synthetic upstream, such as faults and bandwidth. They are applied again before each
+    /// stage of the test.
     pub upstream: Change,
     #[serde(rename = "image")]
     pub images: Vec<ImageFamily>,
@@ -49,7 +50,8 @@ pub struct Scenario {
     pub loads: Vec<Load>,
 }
 
-/// Synthetic images of the same shape and different content.
+/// An `[[image]]` entry of a scenario file. It describes a set of synthetic images with the same layer sizes but
+/// different content.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ImageFamily {
@@ -61,7 +63,8 @@ pub struct ImageFamily {
     pub base: Option<String>,
 }
 
-/// A group of runners (simulated clients) with the same behaviour. The report has a chart for each load.
+/// One load of a scenario: a group of simulated clients (runners) that all behave in the same way. The report has a
+/// chart for each load.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Load {

@@ -1,4 +1,5 @@
-//! When a pull is due, and which image it pulls. Each pull has a number, so that all drivers and servers get the same sequence.
+//! Computes when each pull of a load test starts, and which image it pulls. Both depend only on the pull's sequence
+//! number. So the load-generating machines need no coordination, and every tested server gets the same pulls.
 
 use std::time::Duration;
 

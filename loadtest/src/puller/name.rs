@@ -68,7 +68,7 @@ impl FromStr for ImageName {
         if host.is_empty() || host.contains('@') || name.is_empty() || reference.is_empty() {
             return Err(malformed());
         }
-        // As container engines do: plain HTTP only to this machine, unless the scheme is given.
+        // Without an explicit scheme, a local host gets HTTP and any other host gets HTTPS, as in container engines.
         let scheme = scheme.unwrap_or(if is_local(host) { "http" } else { "https" });
         let base = Url::parse(&format!("{scheme}://{host}/v2/{name}")).map_err(|_| malformed())?;
         Ok(Self { base, reference: reference.to_owned() })

@@ -49,7 +49,8 @@ impl Session {
         stream::iter(transfers).buffer_unordered(PARALLEL_BLOBS).try_collect().await
     }
 
-    /// Downloads the next layer of the image, in rotation. The first call for an image also fetches its manifest.
+    /// Downloads one layer of the image. Successive calls cycle through its layers. The first call for an image also
+    /// fetches the manifest.
     async fn next_layer(&mut self, names: &[ImageName]) -> Result<(), PullError> {
         if !self.layers.contains_key(&names[0]) {
             let (_, layers) = self.resolve(names).await?;

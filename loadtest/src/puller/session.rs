@@ -48,8 +48,8 @@ impl ClientKind {
     }
 }
 
-/// The TLS settings, credentials and platform that all simulated clients of a machine share. They are never sent to
-/// another driver.
+/// The TLS settings, credentials and image platform that all simulated clients on this machine share. In a distributed
+/// test, these values are never sent to the other machines.
 #[derive(Debug)]
 pub struct Access {
     tls: rustls::ClientConfig,
@@ -245,8 +245,8 @@ impl Session {
         let Some(bandwidth) = self.options.bandwidth else { return };
         let until = {
             let mut free_at = self.link_free_at.lock();
-            // Idle time earns no credit: a real link cannot send faster later because the server sent nothing for a
-            // while.
+            // `free_at` is moved forward by the time for which the simulated link was idle. Otherwise the client could
+            // exceed the bandwidth limit after a pause, which a real link cannot do.
             let idle = free_at.elapsed().saturating_sub(TIMER_TOLERANCE);
             *free_at += idle + Duration::from_secs_f64(bytes as f64 / bandwidth.max(1) as f64);
             *free_at

@@ -63,7 +63,8 @@ impl SharedTally {
     }
 }
 
-/// A histogram of microseconds, to three significant digits. It is sent as pairs of a value and its count.
+/// A histogram of pull latencies in microseconds, accurate to three significant digits. It is serialised as a list of
+/// `(value, count)` pairs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(from = "Vec<(u64, u64)>", into = "Vec<(u64, u64)>")]
 pub struct Latencies(Histogram<u64>);

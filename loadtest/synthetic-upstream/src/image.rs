@@ -275,7 +275,7 @@ impl ImageBuilder {
         let config = json!({
             "architecture": self.platform.1,
             "os": self.platform.0,
-            // Gives images different digests even if only their seeds differ.
+            // The seed is part of the configuration, so that images with different seeds always have different digests.
             "author": format!("seed {}", self.seed),
             "config": {},
             "rootfs": {
@@ -303,8 +303,8 @@ impl ImageBuilder {
     }
 }
 
-/// The seed of one layer. It is mixed twice, so that neither the layers of one image nor those of images with adjacent
-/// seeds share bytes.
+/// Derives the seed of layer number `index` from the seed of its image. The image's seed is hashed before the index is
+/// added. Otherwise layer 1 of seed 7 would equal layer 0 of seed 8.
 fn layer_seed(seed: u64, index: u64) -> u64 {
     mix(mix(seed).wrapping_add(index))
 }

@@ -31,7 +31,8 @@ impl Index {
     /// An OCI index with one image per platform (`os`, `architecture`), each with layers of the given sizes.
     pub fn of_platforms(seed: u64, platforms: &[(&str, &str)], layers: &[u64]) -> Self {
         let image = |(index, (os, architecture)): (usize, &(&str, &str))| {
-            // The seeds are far apart, so that `of_platforms(1)` and `of_platforms(2)` share no content.
+            // Each platform gets its own seed. The shift keeps indexes with adjacent seeds, such as 1 and 2, from
+            // sharing an image.
             let seed = (seed << 16) + index as u64;
             Image::builder(seed).layers(layers).platform(os, architecture).build()
         };

@@ -119,8 +119,8 @@ impl Service {
     }
 }
 
-/// The error for a backup request when no raft leader can confirm that the metadata is up to date. Its message suggests
-/// the option `local`, which exports this node's copy anyway.
+/// The error for a backup request that fails because no raft leader is reachable. The message suggests the option
+/// `local`, which exports this node's possibly outdated copy of the metadata.
 fn only_local(reason: impl std::fmt::Display) -> Status {
     let text = format!("{reason}; with `local`, this node exports its own state, which may be out of date");
     Status::unavailable(text)
@@ -164,7 +164,8 @@ impl Admin for Service {
     }
 
     async fn status(&self, request: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
-        // Gateways may call this too: they show the status in the management API, and the call changes nothing.
+        // Unlike the other admin calls, this one is open to gateways. It is read-only, and they need it to show the
+        // cluster status in the management API.
         self.guard.admit(&request, CallKind::Status)?;
         let status =
             if request.get_ref().local { self.node.own_status().await } else { self.node.group_status().await };
@@ -182,8 +183,8 @@ impl Admin for Service {
                     let (channel, request) = self.prepare_forward(&leader, request)?;
                     return match AdminClient::new(channel).snapshot(request).await {
                         Ok(pieces) => Ok(Response::new(Box::pin(pieces.into_inner()))),
-                        // The request never reached the leader. Raft keeps naming an unreachable leader until a new one
-                        // is elected, so the error suggests a local export.
+                        // The backup request could not be forwarded, because the leader is unreachable. That may last
+                        // until a new leader is elected, so the error suggests exporting this node's own copy.
                         Err(status) if !was_sent(&status) => {
                             Err(only_local(format_args!("the leader at {leader} cannot be reached")))
                         }

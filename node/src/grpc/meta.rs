@@ -19,9 +19,8 @@ use tonic::{Request, Response, Status};
 
 use super::Service;
 
-/// A read request names the highest raft log index that the client has seen. This is how long the read waits for this
-/// member to apply that index. After that, the client is referred to another member. A healthy follower needs only one
-/// round trip and one disk write to catch up.
+/// How long a read waits for this raft member to catch up with the highest log index that the client has seen. After
+/// that, the client is told to try another member. A healthy follower catches up in one round trip and one disk write.
 const READ_CATCH_UP: Duration = Duration::from_millis(200);
 
 pub(super) fn malformed(error: DecodeError) -> Status {
@@ -62,8 +61,8 @@ impl Meta for Service {
                 Err(MetaError::Refused(refusal)) => Err(refusal),
                 Err(error) => return Err(to_status(&error)),
             };
-            // The response tells the client a log index from which its write is visible. This member has applied the
-            // write by now, so its own applied index is high enough.
+            // The response includes a raft log index, which the client sends with later reads so that they see this
+            // write. The member's current applied index is used, because it already covers the write.
             Ok(with_revision(self.meta.applied(), outcome.to_message()))
         })
         .await
@@ -78,8 +77,8 @@ impl Meta for Service {
         // A member that receives no new commits refuses to stream changes. Otherwise the gateway would conclude from
         // the stream that nothing has changed, and would trust stale data.
         if !self.node.membership().leadership.is_current() {
-            // The status is not `Unavailable`, because a gateway would then take this member for unreachable and stop
-            // reading from it.
+            // The error says "behind" and not `Unavailable`. On `Unavailable`, a gateway would consider this member
+            // unreachable, and would stop using it for reads too.
             return Err(behind_because(
                 "this node receives no changes: it has no contact with a quorum, or its disk is full",
             ));

@@ -76,8 +76,8 @@ pub async fn serve_through<IO: Connection>(
         stop.cancelled().await;
         node.membership().hand_over().await;
         closing.cancel();
-        // Closes the remaining connections after the drain timeout. The timer needs its own task, because the enclosing
-        // future has to complete now to start the graceful shutdown.
+        // Forcibly closes the connections that are still open after the drain timeout. The timer runs in a separate
+        // task, because the graceful shutdown only starts when this async block completes.
         tokio::spawn(async move {
             tokio::time::sleep(limits::RPC_DRAIN_TIMEOUT).await;
             close_connections.cancel();

@@ -142,8 +142,8 @@ impl Leadership {
         metrics.last_quorum_acked.is_some_and(|at| at.elapsed() <= 2 * self.timing.election_max)
     }
 
-    /// Whether raft's metrics still name this member as the leader although another one leads by now. Raft updates the
-    /// metrics only after it has saved its vote for the new leader, which it cannot do on a full disk.
+    /// Whether this member has probably lost the leadership, although raft's metrics still show it as the leader. This
+    /// happens on a full disk: raft updates the metrics only after it has saved its vote for the new leader.
     pub(crate) fn is_superseded(&self, metrics: &RaftMetrics<Types>) -> bool {
         self.disk.is_full() && self.is_yielding.load(Ordering::Relaxed) && !self.has_quorum(metrics)
     }

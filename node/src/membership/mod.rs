@@ -114,9 +114,9 @@ impl MembershipChanges {
 
     /// Accepts the invitation of the raft group `cluster`, whose leader is about to add this node at `address`.
     ///
-    /// A removed member may return only with an empty data directory, so a node that already has a log of this group is
-    /// refused. It may reuse its id, and its forgotten votes do no harm. A majority without it has committed its
-    /// removal, and that majority supports no candidate or leader that lacks the removal.
+    /// The invitation is refused if this node already has a log of that group: a removed member may return only with an
+    /// empty data directory. It may then reuse its node id, although it has forgotten its earlier votes. The module
+    /// documentation explains why that is safe.
     pub(crate) async fn accept(&self, cluster: String, address: &str, joins_after: u64) -> Result<(), JoinError> {
         if !address.is_empty() && address != self.address {
             return Err(JoinError::OtherAddress { configured: self.address.clone(), requested: address.to_owned() });
@@ -134,9 +134,11 @@ impl MembershipChanges {
         blocking(move || Ok(name.adopt(&cluster, joins_after))).await?
     }
 
-    /// Whether this member may stand for election. It may only once its log has reached the point at which it was
-    /// added. A new member replays the log from the beginning. If it reuses the id of a removed member, old entries
-    /// list it as a voter, possibly the only one. Without this check it would elect itself and commit a log of its own.
+    /// Whether this member may stand for election. It may not until it has replayed the raft log up to the point at
+    /// which it joined.
+    ///
+    /// A new member may reuse the node id of a removed one. Old log entries then list it as a voter, possibly the only
+    /// one, so it could elect itself and fork the log.
     pub(crate) fn may_elect(&self) -> bool {
         let membership =
             self.group.server_metrics().borrow_watched().membership_config.log_id().map_or(0, |id| id.index);
@@ -188,12 +190,12 @@ impl MembershipChanges {
         Ok(())
     }
 
-    /// Confirms with a quorum that `node` is not a member, and that no pending change could still add it. Returns the
-    /// log index of the committed membership.
+    /// Confirms with a quorum that `node` is not a member, and that no membership change is pending. Returns the log
+    /// index of the committed membership.
     ///
-    /// Without this check, a deposed leader with an outdated membership could invite a node that is already a voter. If
-    /// that node had lost its data directory, it could then vote twice in one term. A deposed leader must not invite an
-    /// empty node either, because it cannot add that node afterwards.
+    /// This stops a deposed leader from inviting a node. Such a leader could not complete the addition. It might also
+    /// not know that the node is already a voter: if that voter had lost its data directory, the invitation would let
+    /// it vote twice in one term.
     async fn confirm_absence(&self, node: u64) -> Result<u64, MembershipError> {
         self.leadership.confirm().await?;
         self.wait_committed(0).await?;
@@ -204,9 +206,9 @@ impl MembershipChanges {
         Ok(metrics.committed_membership_config.log_id().map_or(0, |id| id.index))
     }
 
-    /// Waits until raft's metrics show a committed membership with a log index of at least `index`, and no pending
-    /// change. This is needed because the membership checks read the metrics, which raft updates only after it has
-    /// reported a change as done.
+    /// Waits until raft's metrics show that the membership at log index `index`, or a later one, is committed, and that
+    /// no change is pending. Raft updates its metrics only after a membership change has returned, so the next check
+    /// could otherwise see the old membership.
     async fn wait_committed(&self, index: u64) -> Result<(), MembershipError> {
         let is_committed = |metrics: &RaftMetrics<Types>| {
             let committed = metrics.committed_membership_config.log_id();
@@ -332,8 +334,8 @@ impl MembershipChanges {
             |metrics: &RaftMetrics<Types>| metrics.current_leader.is_some_and(|leader| leader != self.id);
         let transferred = async {
             loop {
-                // The leadership transfer is requested in a loop. Raft sends each request only once, and the successor
-                // ignores it if it has not synced its log yet.
+                // The transfer is requested repeatedly until another member leads. The successor ignores a request if
+                // it has not synced its log yet, and raft does not resend it.
                 self.group.trigger().transfer_leader(successor).await.map_err(unavailable)?;
                 let wait = self.group.wait(Some(self.timing.heartbeat));
                 if let Ok(metrics) = wait.metrics(has_successor, "another leader").await {

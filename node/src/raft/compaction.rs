@@ -19,7 +19,8 @@ pub(crate) struct Compactor {
 }
 
 impl Compactor {
-    /// `growth` is the number of bytes by which the log has grown since its last snapshot.
+    /// Creates the tracker that decides when a raft snapshot is due. `growth` is the number of bytes by which the log
+    /// has already grown since the last snapshot.
     pub(crate) fn new(compaction: Compaction, growth: u64) -> Self {
         Self { compaction, growth: AtomicU64::new(growth), is_requested: AtomicBool::new(false) }
     }

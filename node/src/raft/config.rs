@@ -1,12 +1,12 @@
-//! openraft's settings for a member.
+//! Builds the openraft configuration of a member.
 //!
-//! A follower starts an election when it has received nothing for `election_max` (the leader's lease) plus a random time between
-//! `election_min` and `election_max`. A vote counts if it arrives within `election_min`. A member syncs its disk before it votes, so
-//! with a shorter limit a cluster on busy disks has no leader.
+//! A follower starts an election after a silence of `election_max` (the leader's lease) plus a random time between
+//! `election_min` and `election_max`. `election_min` is also the time limit for a vote. Each vote needs an fsync, so
+//! with a lower limit a cluster on busy disks could not elect a leader.
 //!
-//! The answer to a heartbeat counts within `heartbeat_timeout`, which limits the round trip between the members of a quorum. openraft
-//! has one setting for that limit and for the interval, so the leader triggers heartbeats itself. A higher limit would need longer
-//! election timeouts.
+//! `heartbeat_timeout` is the time limit for the response to a heartbeat, and thus the longest tolerated round trip
+//! between members. Raising it would require longer election timeouts. openraft uses one setting for both this limit
+//! and the heartbeat interval, so this crate triggers the more frequent heartbeats itself.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use roadstead_proto::time::millis;
 
 use crate::config::Config;
 
-/// How long a leader waits for the responses to a new round of heartbeats. This covers two of the longest allowed round
-/// trips, because a new round begins only when the previous one has ended.
+/// How long the raft leader waits for a quorum to confirm its leadership by heartbeats. This allows for two round
+/// trips, because a heartbeat may first have to wait for the response to the previous one.
 const HEARTBEAT_ROUND_TIMEOUT: Duration = Duration::from_millis(1400);
 
 /// The option for a linearizable read that confirms the raft leadership by a new round of heartbeats.
@@ -27,18 +27,19 @@ pub(crate) fn by_heartbeats() -> LinearizerOption {
 pub(crate) fn raft_config(config: &Config) -> openraft::Config {
     openraft::Config {
         cluster_name: "roadstead".to_owned(),
-        // openraft uses this interval as the timeout of a heartbeat too, so it is set to the timeout. A background job
-        // of this crate triggers the actual heartbeats more often.
+        // openraft uses `heartbeat_interval` both as the interval and as the timeout of heartbeats. It is set to the
+        // desired timeout here, and a background job sends heartbeats at a shorter interval.
         heartbeat_interval: millis(config.timing.heartbeat_timeout),
         election_timeout_min: millis(config.timing.election_min),
         election_timeout_max: millis(config.timing.election_max),
         // A member that was partitioned must not depose the leader when it comes back.
         enable_pre_vote: Some(true),
-        // A background job enables elections once `MembershipChanges::may_elect` allows them.
+        // Elections start disabled, because a newly added member must not campaign while it replays old log entries. A
+        // background job enables them once `MembershipChanges::may_elect` returns `true`.
         enable_elect: false,
-        // A restarted leader has to win a new election. Applied entries are not synced, and the saved commit index may
-        // lag, so without an election it could serve a linearizable read from an older state. The first entry of a new
-        // term commits all earlier ones.
+        // A restarted leader must win a new election instead of resuming its term. After a crash, its state and its
+        // saved commit index may be behind, so it could serve stale linearizable reads. A new term prevents that,
+        // because its first entry commits all earlier ones.
         enable_leader_restore: Some(false),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.compaction.snapshot_every),
         max_in_snapshot_log_to_keep: config.compaction.keep,

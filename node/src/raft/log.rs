@@ -16,8 +16,8 @@ use crate::blocking::blocking;
 use crate::raft::log_file::LogFile;
 use crate::store::state::StateFile;
 
-/// The byte limit for the log entries in one replication request. A single larger entry is still sent. A follower has
-/// to write the entries and respond within the time limit of a heartbeat.
+/// The maximum size of the log entries in one replication request, in bytes. It is small enough for a follower to write
+/// the entries and respond within the heartbeat timeout. A single entry above the limit is still sent.
 const READ_BYTES_MAX: usize = 1 << 20;
 
 /// openraft's handle on the log.
@@ -28,8 +28,8 @@ pub(crate) struct LogStore {
 }
 
 impl LogStore {
-    /// Creates the log store. It needs `state`, because a log entry may be deleted only after its effect on the state
-    /// file is durable.
+    /// Creates the log store. `state` is the file to which log entries are applied. The store syncs that file before it
+    /// deletes old entries, so that a crash cannot lose their effects.
     pub(crate) fn new(file: Arc<LogFile>, writer: Writer, state: Arc<StateFile>) -> Self {
         Self { file, writer, state }
     }

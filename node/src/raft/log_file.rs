@@ -1,8 +1,8 @@
-//! The log file, together with the changes that are not written yet.
+//! The raft log file, together with the queued changes that are not on disk yet.
 //!
-//! Queued changes are kept in memory, so that an appended entry is readable at once. The log in memory and the log on
-//! disk differ only in this: entries in [`PendingLog::pending`] may be missing on disk, and entries outside
-//! `(purged, last]` may still exist there, invisible.
+//! Queued changes are kept in memory, so that an appended entry is readable at once. The file can lag in two ways.
+//! Entries in [`PendingLog::pending`] may not be written yet. Removed entries, those outside `(purged, last]`, may not
+//! be deleted yet; reads ignore them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -34,11 +34,11 @@ pub(crate) struct LogFile {
 pub(super) struct PendingLog {
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogId>,
-    /// The value of `committed` in the file.
+    /// The commit index as last saved in the log file. It may lag behind `committed`.
     saved_committed: Option<LogId>,
     pub(super) purged: Option<LogId>,
-    /// The value of `purged` in the log file: the last entry that compaction has discarded. Entries may be physically
-    /// deleted only up to this one.
+    /// The last entry that the log file marks as discarded by compaction. It may lag behind `purged`. Only entries up
+    /// to this one may be physically deleted.
     saved_purged: Option<LogId>,
     pub(super) last: Option<LogId>,
     /// Entries that are appended and not yet synced. They are always the end of the log.
@@ -64,8 +64,9 @@ impl PendingLog {
         self.saved_purged.map(|id| id.index)
     }
 
-    /// Estimates how many of the file's bytes belong to entries after `covered`, in proportion to their number. The
-    /// file also contains free space, so the estimate tends to be too high.
+    /// Estimates the size of the log entries after the index `covered`. It assumes that all entries have the same size
+    /// and together fill the file of `bytes` bytes. The estimate tends to be too high, because the file also contains
+    /// free space.
     fn estimate_bytes_after(&self, covered: Option<u64>, bytes: u64) -> u64 {
         let next = |index: Option<u64>| index.map_or(0, |index| index + 1);
         let first = next(self.purged.map(|id| id.index));
@@ -107,23 +108,24 @@ impl LogFile {
         &self.compactor
     }
 
-    /// Creates the log for a directory whose snapshot covers everything up to `last`.
+    /// Creates an empty raft log that continues after the entry `last`. The directory's snapshot must contain all
+    /// entries up to `last`.
     pub(crate) fn create_after(disk: &Arc<Disk>, directory: &Path, last: LogId) -> io::Result<()> {
         let (log, _) = Self::open(disk, directory, &Compaction::default(), Some(last.index))?;
         let write = log.database.begin_write().map_err(failed)?;
         {
             let mut facts = write.open_table(FACTS).map_err(failed)?;
             facts.insert(PURGED, last.encode().as_slice()).map_err(failed)?;
-            // A vote for the leader of `last` is stored, so that raft's next term is higher than the term of `last`.
-            // Otherwise raft could reuse a term that the snapshot already contains.
+            // Raft takes its current term from the stored vote. So a vote with the term of `last` is stored. Otherwise
+            // raft would start again at term 1, and reuse terms from before the snapshot.
             let vote = Vote { leader_id: last.leader_id, committed: true };
             facts.insert(VOTE, vote.encode().as_slice()).map_err(failed)?;
         }
         write.commit().map_err(failed)
     }
 
-    /// Remembers the first write error of the log file, and returns its message for every later error too. This keeps
-    /// the cause visible, because after one failure redb refuses all writes without naming it.
+    /// Returns `error` with the message of the first error that occurred when writing the log file. After one failure,
+    /// redb rejects all writes with a generic message, which would hide the real cause.
     pub(super) fn first_error(&self, error: io::Error) -> io::Error {
         let kind = error.kind();
         let reason = self.write_error.get_or_init(|| error.to_string());

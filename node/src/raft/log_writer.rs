@@ -32,8 +32,8 @@ const BATCH_MAX: usize = 256;
 /// during which new writes have to wait.
 const SWEEP_STEP: u64 = 500;
 
-/// How long a new raft commit index may stay unsaved, so that it can be saved together with another write. After a
-/// crash, a member's state may therefore be this much older than before, until it reaches a quorum again.
+/// How long the writer delays saving a new raft commit index, in the hope of combining it with another write. A crash
+/// can therefore lose this much progress of the index. The member recovers it when it reaches a quorum again.
 const COMMITTED_LAG: Duration = Duration::from_millis(50);
 
 /// A change of the log file.
@@ -85,9 +85,10 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Starts the writer of a log file. It ends when the last handle is dropped, after it has processed the queue.
+    /// Starts the background task that writes the log file. Once the last `Writer` is dropped, the task processes the
+    /// remaining queue and ends.
     ///
-    /// The queue is unbounded, but callers wait for their appends, which limits its length.
+    /// The queue is unbounded, but cannot grow without limit, because callers wait for their appends.
     pub(crate) fn start(file: Arc<LogFile>) -> Self {
         let (queue, jobs) = mpsc::unbounded_channel();
         tokio::spawn(drive(file, jobs));
@@ -135,7 +136,8 @@ type Jobs = mpsc::UnboundedReceiver<Job>;
 async fn drive(file: Arc<LogFile>, mut jobs: Jobs) {
     let mut batch = Vec::new();
     let mut commit_index_due_at: Option<Instant> = None;
-    // Starts as `false`, because a crash may have left compacted entries in the log file that still have to be deleted.
+    // Whether all entries that compaction has discarded are deleted from the log file. Initially `false`, because a
+    // crash may have interrupted the deletion.
     let mut is_swept = false;
     let mut swept_to = None;
     loop {
@@ -269,8 +271,8 @@ fn write(file: &LogFile, batch: &[Job], committed: Option<LogId>) -> io::Result<
         for job in batch {
             execute(&job.operation, &mut entries, &mut facts, file.compactor())?;
         }
-        // A follower may commit entries that it has not synced yet. The saved commit index must not point past the
-        // saved entries, because a restart applies up to it.
+        // The commit index is saved only if the file contains the entry at that index, because a restart applies all
+        // entries up to it. On a follower, the commit index can be ahead of the entries on disk.
         let purged = facts.get(PURGED).map_err(failed)?.map(|bytes| LogId::decode(bytes.value())).transpose()?;
         let last = entries.last().map_err(failed)?.map(|(index, _)| index.value()).max(purged.map(|id| id.index));
         let saved = committed.filter(|committed| Some(committed.index) <= last);

@@ -174,9 +174,9 @@ impl RaftStateMachine<Types> for Machine {
     }
 }
 
-/// Installs a snapshot: replaces the snapshot file first, and then the state file. After a crash in between, a restart
-/// installs the new snapshot again. In the other order, a crash would leave an old snapshot file, from which other
-/// members could not catch up.
+/// Installs a raft snapshot: replaces the snapshot file first, and then rebuilds the state file from it. If the process
+/// crashes in between, the next start completes the installation. With the opposite order, a crash would leave a
+/// snapshot that is too old for other members to catch up from.
 fn install(
     state: &StateFile,
     snapshots: &Snapshots,
@@ -217,8 +217,8 @@ impl RaftSnapshotBuilder<Types> for Builder {
             // that the snapshot covers.
             let build = move || snapshots.build(&view, || state.checkpoint());
             match offload(build).await.map_err(failed)? {
-                // Raft stops on any error of the builder, so a full disk leads to a retry instead. The incomplete file
-                // was removed.
+                // If the disk is full, the snapshot is retried after a pause, because returning an error would stop
+                // raft. The incomplete snapshot file has already been removed.
                 Err(error) if is_disk_full(&error) => {
                     tracing::warn!(%error, retry_in = ?RETRY_PAUSE, "the disk has no space for a snapshot of the metadata");
                     tokio::time::sleep(RETRY_PAUSE).await;

@@ -46,8 +46,8 @@ use crate::blocking::blocking;
 use crate::clock_skew::ClockSkew;
 use crate::raft_group::name::GroupName;
 
-/// The assumed throughput of a slow link. The timeout of an `AppendEntries` call grows by one second for every block of
-/// this size in the request, because TCP may need several round trips for it.
+/// The assumed throughput of a slow link between members. The timeout of an `AppendEntries` call is extended by the
+/// time that its payload takes at this rate.
 const APPEND_BYTES_PER_SECOND: usize = 128 << 10;
 
 /// Size of the pieces in which a snapshot is sent.
@@ -163,8 +163,8 @@ impl Peer {
                 self.peers.log_reachability(self.target, &address, Some(&error));
                 Err(Unreachable::from_string(error).into())
             }
-            // The timeout of a heartbeat is not logged, because the member may only be slow. If it is unreachable, the
-            // connection breaks, and that error is logged.
+            // A timed-out heartbeat is not logged, because the remote member may merely be slow. An unreachable member
+            // causes a connection error, which the arm above logs.
             Err(_) if timeout < NODE_CALL_TIMEOUT && action == RPCTypes::AppendEntries => {
                 Err(Timeout { action, id: self.peers.node_id, target: self.target, timeout }.into())
             }
@@ -175,9 +175,9 @@ impl Peer {
         }
     }
 
-    /// Makes a small call, such as a heartbeat or a vote, and waits at most `limit` for the response. After that the
-    /// call continues in the background. This lets a new connection be completed, and shows whether the member is slow
-    /// or unreachable.
+    /// Sends a small RPC, such as a heartbeat or a vote, and waits at most `limit` for the response. An RPC that times
+    /// out is not cancelled, but continues in the background. So a slow connection attempt can still complete, and a
+    /// late response shows that the member is slow and not unreachable.
     async fn timed_call<T: Send + 'static, F: Future<Output = CallResult<T>> + Send + 'static>(
         &self,
         action: RPCTypes,

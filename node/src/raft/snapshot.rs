@@ -86,8 +86,9 @@ impl Snapshots {
         self.current()?.ok_or_else(|| damaged("the snapshot that was just written is missing"))
     }
 
-    /// Copies the rows of another snapshot into the first snapshot of this data directory, with `applied_state` in its
-    /// header. `map` returns the new value of a row, or `None` to leave the row out.
+    /// Creates the first snapshot of this data directory from the `rows` of another snapshot, such as a backup.
+    /// `applied_state` goes into the new header. `map` is called for each row, and returns the value to store, or
+    /// `None` to drop the row.
     pub(crate) fn rewrite(
         &self,
         mut rows: Reader,
@@ -114,7 +115,8 @@ impl Snapshots {
             return Ok(());
         }
         if !file.is_part {
-            // The file is the current snapshot of another directory and has to stay there, so it is copied.
+            // `file` is not a temporary file, but the current snapshot of another data directory. It is copied, so that
+            // the rename below does not take it away from there.
             let mut copy = self.new_part()?;
             io::copy(&mut file, &mut copy.file)?;
             copy.file.sync_all()?;

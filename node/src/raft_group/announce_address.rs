@@ -59,9 +59,9 @@ impl Greeter {
         for (node, address) in self.others(membership) {
             let Some(response) = self.greet_one(node, &address, time_limit).await else { continue };
             let remote_index = response.membership.map_or(0, |id| id.index);
-            // This member stops if the other one says that it was removed. The answer is trusted only if the other
-            // member's raft membership is at least as recent as the local one. With an older one, it may not know yet
-            // that this member was added.
+            // Stop if the peer reports that this node is no longer a member. The report is trusted only if the peer's
+            // raft membership is at least as recent as the local one. Otherwise the peer may simply not know yet that
+            // this node was added.
             if !response.is_member && remote_index >= local_index {
                 self.membership.stop_reason.set(format!("node {} was removed from the cluster", self.membership.id));
                 return;
@@ -102,8 +102,8 @@ impl Greeter {
             return Ok(false);
         }
         let found = async {
-            // The new address is accepted even if the raft membership still lists it for another member, because the
-            // two may have swapped addresses. If `node` responds there, the other member has left it.
+            // It is not checked whether the raft membership lists this address for another member, because two members
+            // may have swapped addresses. It is enough that `node` responds at the address.
             self.membership.verify_address(node, address, NODE_CALL_TIMEOUT).await?;
             if is_leader { self.record_address(node, address).await } else { Ok(()) }
         };

@@ -24,8 +24,8 @@ pub(crate) struct GroupName {
     directory: PathBuf,
     node: u64,
     name: OnceLock<String>,
-    /// The log index of the last raft membership before this member was added: see [`Marker::joined_after`]. It is
-    /// written before `name`, so it is valid whenever `name` is set.
+    /// The log index of the raft membership that was in effect just before this member joined: see
+    /// [`Marker::joined_after`]. It is valid whenever `name` is set, because it is written first.
     joined_after: AtomicU64,
     /// Held while the group name is written to the marker file of the data directory.
     write_lock: Mutex<()>,
@@ -42,8 +42,8 @@ pub(crate) enum AdoptError {
     Storage(#[from] io::Error),
 }
 
-/// Why a message is not for this member. The text of `NoGroup` is part of the protocol: other members compare it in
-/// `MembershipChanges::verify_address`.
+/// Why this member rejects a raft message as wrongly addressed. Do not change the error text of `NoGroup`: other
+/// members match on it in `verify_address`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Misdirected {
     #[error("the message has no envelope with its sender and receiver")]
@@ -75,7 +75,8 @@ impl GroupName {
         self.name.get().map(String::as_str)
     }
 
-    /// The log index of the last membership before this member was added. `None` while it waits to join a group.
+    /// The log index of the raft membership that was in effect just before this member joined its group. `None` if it
+    /// has not joined one yet.
     pub(crate) fn joined_after(&self) -> Option<u64> {
         self.get().map(|_| self.joined_after.load(Ordering::SeqCst))
     }

@@ -32,9 +32,11 @@ use super::layout::STATE_CACHE_BYTES;
 /// Pause between two attempts to write to a full disk.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// The most bytes of writes that one database file buffers in memory while the disk is full. Beyond this, a write waits
-/// for space, which may block reads of the file too. Only the installation of a snapshot reaches the limit, and nothing
-/// reads that new file yet. An ordinary transaction stays below it, because redb buffers at most half of its cache.
+/// The maximum number of bytes that one database file buffers in memory while the disk is full. Further writes wait for
+/// space, and may block reads of that file.
+///
+/// Ordinary transactions stay below the limit, because redb holds at most half of its cache as unwritten pages.
+/// Installing a snapshot can reach it, but that writes a new file without readers.
 const DELAYED_BYTES_MAX: usize = STATE_CACHE_BYTES;
 
 /// Whether the error means that there is no space left.
@@ -139,7 +141,8 @@ impl Disk {
 
     fn record_full(&self, path: &Path, error: &io::Error) {
         self.full_files.send_modify(|files| *files += 1);
-        // Logged only if the write waits for space. Otherwise it fails, and the caller reports the error.
+        // The full disk is logged once, when the first file is affected. It is not logged if writes fail instead of
+        // waiting for space, because the caller then reports the error.
         if *self.may_wait.lock() && *self.full_files.borrow() == 1 {
             tracing::error!(
                 file = %path.display(), %error,
@@ -183,9 +186,11 @@ impl Delayed {
             match change {
                 Change::Length(length) => {
                     file.set_len(*length)?;
-                    // The new length is synced first: a later write may be redb's header, which contains the length,
-                    // and after a crash the file must not be shorter than that. The error kind is dropped so that the
-                    // caller does not retry, because a failed sync must not be repeated: see `DatabaseFile::sync_data`.
+                    // The new file length is synced before any later write. redb's header records the length, and after
+                    // a crash the file must not be shorter than its header says.
+                    //
+                    // The error is wrapped to hide a "disk full" kind, which would make the caller retry. A failed sync
+                    // must not be retried: see `DatabaseFile::sync_data`.
                     file.sync_data().map_err(io::Error::other)?;
                 }
                 Change::Write(offset, bytes) => {
@@ -301,9 +306,11 @@ impl StorageBackend for DatabaseFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        // A sync normally writes the buffered changes first, and waits for disk space. The sync right after redb has
-        // extended the file is an exception, because redb then holds a lock that reads need. That sync only has to
-        // order the new length before later writes, which `Delayed::write_to` does too.
+        // Write the buffered changes first, and wait for disk space if necessary.
+        //
+        // This is skipped for the sync right after redb has extended the file, because redb then holds a lock and
+        // waiting would block readers. Skipping is safe: `Delayed::write_to` syncs the new length before any later
+        // write.
         if !self.is_extended.swap(false, Ordering::AcqRel) {
             self.disk.retry_while_full(&self.path, || self.write_delayed())?;
         }

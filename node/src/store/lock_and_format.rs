@@ -41,8 +41,8 @@ pub(crate) struct Marker {
     pub(crate) cluster: String,
     /// The node id of the member that owns the directory.
     pub(crate) node: u64,
-    /// The log index of the last raft membership before this member was added. If this member's node id appears in that
-    /// membership or an earlier one, it belongs to a former member with the same id.
+    /// The log index of the raft membership that was in effect just before this member joined. Node ids can be reused,
+    /// so up to this index the same id refers to a former member.
     pub(crate) joined_after: u64,
 }
 

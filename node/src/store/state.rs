@@ -34,7 +34,7 @@ pub(crate) struct AppliedState {
 }
 
 impl AppliedState {
-    /// The number of applied entries since the start of the log: the index after the last applied one.
+    /// The number of raft log entries applied so far, which is the last applied index plus one.
     fn count(&self) -> u64 {
         count(self.applied.as_ref())
     }
@@ -54,8 +54,8 @@ pub(crate) struct StateFile {
     disk: Arc<Disk>,
     /// Replaced when a snapshot is installed. In-flight readers keep using the old database until they finish.
     current: RwLock<Option<CurrentDatabase>>,
-    /// Held during a sync of the state file, and while a snapshot replaces that file. Otherwise a sync of the old file
-    /// could update `durable` for the new one.
+    /// Prevents a sync of the state file from running while a snapshot replaces that file. Otherwise a sync of the old
+    /// file could wrongly mark entries of the new file as durable.
     maintenance: Mutex<()>,
     /// The effects of the raft log entries below this index are synced to the state file, and survive a crash.
     durable: AtomicU64,
@@ -150,10 +150,11 @@ impl StateFile {
         if self.durable.load(Ordering::Acquire) > index { Ok(()) } else { self.checkpoint() }
     }
 
-    /// Builds a new state file and replaces the current one by it. After a crash either the old or the new state
-    /// exists.
+    /// Builds a new state file, and atomically replaces the current one with it. A crash leaves either the old or the
+    /// new file.
     ///
-    /// `fill` writes the rows of the new state. It returns the applied state once the rows are verified.
+    /// `fill` writes and verifies the rows of the new file. It returns the log index and the raft membership that these
+    /// rows correspond to.
     pub(crate) fn replace(&self, fill: impl FnOnce(&mut WriteRows<'_>) -> io::Result<AppliedState>) -> io::Result<()> {
         let part = part_of(&self.path);
         if part.exists() {

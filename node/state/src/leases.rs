@@ -84,8 +84,8 @@ pub(super) fn acquire(context: &mut Context<'_>, request: &AcquireRequest) -> Re
         let address = holder.map(|session| session.address).unwrap_or_default();
         return Ok(Outcome::Acquired(Acquired::Held(Holder { session: lease.session, token: lease.token, address })));
     }
-    // If the requesting gateway already holds this lease, it has lost the response that granted it. The lease is then
-    // granted again, with a new token.
+    // The lease is free, or this gateway already holds it. The latter means that the gateway lost the earlier response
+    // and is retrying, so the lease is granted again with a new token.
     let token = FencingToken(context.revision.0);
     let lease = Lease { session: request.session, token };
     store(context.rows, Table::Leases, &key, &lease)?;

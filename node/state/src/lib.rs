@@ -47,7 +47,7 @@ struct Context<'a> {
     changes: Vec<Change>,
     /// Size limits of the configuration.
     quota: Option<ConfigurationQuota>,
-    /// Whether the command may let clients without a token pull from an upstream of another group.
+    /// Whether this command may allow anonymous pulls from an upstream that belongs to another group (tenant).
     may_open_shared_upstreams: bool,
 }
 
@@ -116,9 +116,9 @@ impl From<Refusal> for ApplyError {
 /// Only if the host's rows fail. The host must then stop, because its state no longer matches the log.
 pub fn apply(rows: &mut dyn RowsMut, proposal: &Proposal, revision: Revision) -> Result<Applied, RowsError> {
     let mut counters: Counters = load(rows, Table::Counters, table::COUNTERS_KEY)?.unwrap_or_default();
-    // The state machine takes its time from the clock of the raft leader. It ignores a small step back, such as the
-    // skew between two leaders, but follows a large one. Otherwise a clock that was far ahead for a moment would freeze
-    // the time until the real time has caught up.
+    // The state machine's time follows the raft leader's clock. A small step backwards, such as the skew between two
+    // leaders, is ignored. A large step backwards is accepted: otherwise one timestamp from a clock that was far ahead
+    // would freeze the time until the real time caught up.
     let is_set_back = counters.now.since(proposal.at) > CLOCK_TOLERANCE;
     counters.now = if is_set_back { proposal.at } else { counters.now.max(proposal.at) };
     let mut context =

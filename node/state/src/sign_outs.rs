@@ -8,8 +8,9 @@ use crate::rows::{Rows, RowsError};
 use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
 
-/// The most sign-outs from the web interface that are stored for one token or person. At this limit, older rows can be
-/// removed: a session also counts as signed out if it expires before the oldest stored one.
+/// The maximum number of signed-out web sessions that are stored for one token or person. Beyond it, the row of the
+/// session that expires first is deleted. That session stays invalid: while the list is full, every session that
+/// expires before all listed ones counts as signed out.
 const SIGN_OUTS_OF_AN_OWNER_MAX: usize = 32;
 
 fn prefix(owner: &str) -> Vec<u8> {

@@ -1,10 +1,12 @@
-//! The daily sweep: removes metadata rows that have expired or refer to something deleted.
+//! The daily sweep, which removes metadata rows that have expired or refer to something deleted.
 //!
-//! The commands that make a row obsolete often cannot find it, or would have to remove too many. So the sweep reads these
-//! tables completely, a thousand rows per command. Its progress is stored, so that any gateway can continue it.
+//! A command that deletes something often cannot find all dependent rows, or would have too many to remove. The sweep
+//! finds them by reading whole tables, a thousand rows per command. Its progress is stored, so that any gateway can
+//! continue it.
 //!
-//! A fast clock could make tokens, tags and statistics expire early, and they cannot be restored. So their age is
-//! measured only up to a time that other machines have confirmed. `day_of_statistics` has the one exception.
+//! If the leader's clock ran ahead, tokens, tags and statistics would be removed too early and for good. So the sweep
+//! measures their age against a time that the clocks of other machines have confirmed. See `day_of_statistics` for the
+//! one exception.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,18 +33,20 @@ use crate::{ApplyError, Context, read};
 
 /// How long an expired token stays in the list of tokens, so that an operator can see why sign-ins with it are refused.
 const EXPIRED_TOKEN_KEPT: Duration = Duration::from_hours(7 * 24);
-/// How long the record of an explicitly deleted (purged) cache entry is kept. It must outlast any download. Once the
-/// record is gone, every download that began before that deletion is discarded, even one for another entry.
+/// How long the metadata remembers that a cache entry was deleted on request (purged). The record keeps a download that
+/// began before the purge from restoring the entry. Once the record is removed, all downloads that old are discarded,
+/// whatever their entry. So this time must be longer than any download.
 const PURGE_KEPT: Duration = Duration::from_hours(7 * 24);
-/// How long an unused tag is kept after its manifest has left the cache. A stored tag stops upstreams with a lower
-/// priority from delivering the same name. This limit applies while no such upstream exists. The tag is still kept for
-/// a while, because the order of upstreams may change.
+/// How long an unused tag is kept after its manifest has left the cache, if no other upstream is asked after the tag's
+/// upstream. The tag is not removed at once, because an upstream with a lower priority may be added. The stored tag
+/// would then keep that upstream from serving another image under the same name.
 const EMPTY_TAG_KEPT: Duration = Duration::from_hours(30 * 24);
-/// How long an unused tag is kept after its upstream's cache was invalidated. During this time it stops upstreams with
-/// a lower priority from delivering the same name. No quota counts such tags, so nothing else removes them.
+/// How long an unused tag is kept after its upstream's cache was invalidated. While the tag is stored, upstreams with a
+/// lower priority cannot serve another image under its name. Such tags must expire, because no quota limits their
+/// number.
 const RESERVED_TAG_KEPT: Duration = Duration::from_hours(400 * 24);
-/// How long usage rows are kept if their entry is not in the cache. They are not removed at once, because its download
-/// may still be running.
+/// How long the usage counts of a tag or digest are kept if it is not in the cache. The delay is needed because a
+/// client's use can be counted while the download is still running.
 const UNCACHED_USE_KEPT: Duration = Duration::from_hours(24);
 
 /// The tables that the daily sweep examines, in order. `Routes`, `Usage` and `EntryUses` come after `Tags`, because
@@ -66,9 +70,11 @@ const TABLES: [Table; 13] = [
 /// The key of the one row of `Table::Sweep`.
 const PROGRESS_KEY: &[u8] = &[];
 
-/// Examines the next batch of rows, and removes the obsolete ones. Begins a new sweep if the last one is complete and
-/// began on another day. `confirmed` is the latest time that the clocks of other machines have confirmed, so that one
-/// wrong clock cannot expire rows early.
+/// Examines the next batch of rows, and removes the obsolete ones. If the previous sweep is complete and began on
+/// another day, this starts a new sweep.
+///
+/// `confirmed` is the latest time that the clocks of other machines have confirmed. Ages are measured against it, so
+/// that one wrong clock cannot expire rows early.
 pub(super) fn step(context: &mut Context<'_>, confirmed: Timestamp) -> Result<Outcome, ApplyError> {
     let confirmed = confirmed.min(context.counters.now);
     let today = Day::of(context.counters.now);
@@ -115,10 +121,11 @@ fn kept_days(table: Table) -> Option<u32> {
     }
 }
 
-/// The day from which the retention time of statistics is counted back. It is normally the day of `confirmed`, a time
-/// that other machines have confirmed. If there are statistics for both of the two previous days, the leader's own date
-/// is trusted instead: a clock that is wrong for a moment does not produce those. Without this exception, statistics
-/// would grow without limit while no machine confirms the time.
+/// The day that counts as today when old statistics are removed.
+///
+/// This is normally the day of `confirmed`, a time that other machines have confirmed. But if no machine confirms the
+/// time, old statistics would never be removed. So the leader's own date is used if statistics exist for both days
+/// before that date. They show that the leader's clock has not just jumped ahead.
 fn day_of_statistics(context: &Context<'_>, confirmed: Timestamp) -> Result<Day, RowsError> {
     let today = Day::of(context.counters.now);
     for day in [today.before(1), today.before(2)] {
@@ -129,9 +136,11 @@ fn day_of_statistics(context: &Context<'_>, confirmed: Timestamp) -> Result<Day,
     Ok(today)
 }
 
-/// Removes the next batch of routes of a deleted virtual registry. A route is a row that names the upstream for a tag.
-/// This runs between the daily sweeps. No quota counts routes, so a group could otherwise fill the metadata by creating
-/// and deleting registries.
+/// Removes the next batch of routes that belong to a deleted virtual registry. A route records which upstream serves a
+/// tag.
+///
+/// This does not wait for the daily sweep, because no quota limits routes. A tenant could otherwise fill the metadata
+/// by repeatedly creating, using and deleting registries.
 fn remove_routes_of_deleted_registries(context: &mut Context<'_>) -> Result<Outcome, ApplyError> {
     let mut after = None;
     while let Some((key, _)) = context.rows.scan(Table::Routes, &[], after.as_deref(), 1)?.pop() {
@@ -151,8 +160,8 @@ fn remove_routes_of_deleted_registries(context: &mut Context<'_>) -> Result<Outc
 struct Sweep {
     confirmed: Timestamp,
     links: Vec<Link>,
-    /// The upstreams that are not the last in the list of some virtual registry. Their tags are kept longer, because a
-    /// stored tag keeps upstreams with a lower priority from delivering the same name.
+    /// The upstreams that are followed by another upstream in some virtual registry. Their tags are kept longer,
+    /// because a stored tag prevents the later upstreams from serving another image under the same name.
     reserving: BTreeSet<UpstreamId>,
     /// The current cache generation (epoch) of each upstream that was looked up so far. `None` for a deleted upstream.
     epochs: BTreeMap<UpstreamId, Option<Epoch>>,
@@ -232,8 +241,9 @@ impl Sweep {
                 is_older(at, UNCACHED_USE_KEPT) && !is_cached_or_named(context, &parsed(table::entry_of_key(key))?)?
             }
             Table::DigestOrigins => {
-                // The key is the registry's address, a zero byte and the digest. The digest is also the key prefix in
-                // `Table::Locations`.
+                // The key consists of the registry's address, a zero byte and the digest. The row is obsolete if
+                // `Table::Locations` has no key that starts with this digest, which means that no region stores the
+                // content.
                 let digest = key.splitn(2, |byte| *byte == 0).nth(1).ok_or(InvalidKey(table))?;
                 context.rows.scan(Table::Locations, digest, None, 1)?.is_empty()
             }
@@ -249,9 +259,10 @@ impl Sweep {
         Ok(is_obsolete)
     }
 
-    /// Preserves the two effects of an explicit deletion of a cache entry (a purge), before its record is removed.
-    /// Downloads that began before the deletion are still discarded. The upstream's cached 404 responses for the tag
-    /// are forgotten.
+    /// Prepares the removal of a purge record, which says that a cache entry was deleted on request. The record has two
+    /// effects that must outlast it. First, downloads that began before the purge must be discarded, so
+    /// `last_swept_purge` is raised. Second, the upstream's earlier 404 responses for the tag are outdated, so they are
+    /// removed from the cache.
     fn apply_purge(&self, context: &mut Context<'_>, entry: &EntryRef, purge: Purge) -> Result<(), ApplyError> {
         context.counters.last_swept_purge = context.counters.last_swept_purge.max(purge.epoch);
         let Some(tag) = entry.reference.tag() else { return Ok(()) };
@@ -270,8 +281,8 @@ impl Sweep {
         let Some(epoch) = self.epoch(context, entry.upstream)? else { return Ok(true) };
         let is_invalidated = tag.upstream_epoch != epoch;
         let kept = match (self.reserving.contains(&entry.upstream), is_invalidated) {
-            // A valid tag never expires while it keeps upstreams with a lower priority from delivering the same name.
-            // The quota of its group limits the number of such tags.
+            // The tag is still valid, and it prevents upstreams with a lower priority from serving another image under
+            // its name. Such a tag never expires. The quota of the upstream's group limits how many there are.
             (true, false) => return Ok(false),
             (true, true) => RESERVED_TAG_KEPT,
             (false, _) => EMPTY_TAG_KEPT,
@@ -293,8 +304,8 @@ impl Sweep {
     }
 }
 
-/// Whether an entry is cached, or a cached manifest references it. The sweep then keeps its usage rows, because they
-/// are removed together with the entry or the manifest.
+/// Whether a tag or digest is cached, or is referenced by a cached manifest. If so, the sweep keeps its usage counts.
+/// They are removed later, when the entry or that manifest leaves the cache.
 fn is_cached_or_named(context: &Context<'_>, entry: &EntryRef) -> Result<bool, RowsError> {
     match &entry.reference {
         Reference::Tag(tag) => exists(context, Table::Tags, &table::tag_key(entry.upstream, &entry.repository, tag)),

@@ -70,8 +70,8 @@ impl<R> Page<R> {
         self.number("x-total")
     }
 
-    /// For a search of the audit log that has ended early, the oldest time that it covered. Older records were not
-    /// searched.
+    /// The oldest time that a search of the audit log has reached, if the server stopped the search early. Older
+    /// records were not searched.
     pub fn looked_back_to(&self) -> Option<&str> {
         self.headers.get("x-looked-back-to")?.to_str().ok()
     }

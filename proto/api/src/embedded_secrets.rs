@@ -1,5 +1,6 @@
-//! Detects secrets that are embedded in a longer text, such as a password read from a file. The file may contain more
-//! than intended: an environment file, the login of `roadstead login`, or Docker's credentials.
+//! Detects Roadstead's own secrets inside a longer text, so that they are not sent to another server by mistake. For
+//! example, a user may name the wrong file as an upstream's password file, such as an environment file or Docker's
+//! credentials.
 
 use base64::Engine as _;
 use base64::alphabet;
@@ -20,15 +21,15 @@ pub fn texts(text: &str) -> Vec<String> {
     std::iter::once(text.to_owned()).chain(decoded.filter_map(|bytes| String::from_utf8(bytes).ok())).collect()
 }
 
-/// Whether `is_secret` accepts any word of the text, also after base64 decoding. This is for secrets of which only a
-/// hash is known, so that a substring search is impossible.
+/// Whether `is_secret` returns `true` for any word of the text. Base64 words are also checked in decoded form. Use this
+/// function if only the hash of a secret is known, which rules out a substring search.
 pub fn any_part(text: &str, is_secret: impl Fn(&str) -> bool) -> bool {
     texts(text).iter().any(|text| {
         let parts = |separators: &'static str| {
             text.split(move |char: char| char.is_whitespace() || !char.is_ascii_graphic() || separators.contains(char))
         };
-        // The text is split with several sets of separators, because a token that an operator has chosen may itself
-        // contain any of these characters.
+        // Punctuation may either surround a token or be part of it, because operators can choose their own tokens. So
+        // the text is split four times, each time at more characters.
         ["", "\"',;", "\"',;=", "\"',;=:{}[]()<>@"].into_iter().flat_map(parts).any(&is_secret)
     })
 }

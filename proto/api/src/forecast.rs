@@ -15,8 +15,8 @@ pub fn complete_images(explained: &Explanation) -> impl Iterator<Item = &StoredI
     images.filter(|image| image.platform.as_deref() != Some("unknown/unknown"))
 }
 
-/// The total size and the list of platforms of the completely cached images, as texts. `None` if there is no such
-/// image. The list is empty for a single image without an index.
+/// Returns two texts about the images that are completely cached: their total size, and their platforms. `None` if no
+/// image is completely cached. The second text is empty if the image has no multi-platform index.
 pub fn size_and_platforms(explained: &Explanation) -> Option<(String, String)> {
     let size = complete_images(explained).map(|image| image.bytes).reduce(u64::saturating_add)?;
     let platforms = complete_images(explained).filter_map(|image| image.platform.as_deref());
@@ -30,9 +30,11 @@ pub fn size(explained: &Explanation) -> Option<String> {
     Some(if platforms.is_empty() { size } else { format!("{size} for {platforms}") })
 }
 
-/// Whether rules are expected to refuse a pull of the image. That is so if they refuse it outright, or if they deny it
-/// at the upstream that has delivered it before. It is also so if one upstream denies it and no allowed upstream has
-/// it.
+/// Whether a pull of the image is expected to be refused by a rule.
+///
+/// This is certain if `explained.refused` is set. It is also expected if one upstream's rules deny the image and the
+/// other upstreams are unlikely to have it. That is the case if only denying upstreams have delivered the image so far,
+/// or if all permitted upstreams have reported it as missing.
 pub fn is_denied(explained: &Explanation) -> bool {
     let mut allowed = explained.upstreams.iter().filter(|upstream| upstream.verdict == Verdict::Allowed);
     explained.refused.is_some()
@@ -54,8 +56,8 @@ fn has_delivered(upstream: &ExplainedUpstream) -> bool {
     upstream.cached || upstream.evicted || upstream.reserved
 }
 
-/// Returns a headline that continues the image's name, such as "is not cached.", and a text with details. `time`
-/// formats a time for the user.
+/// Describes the predicted outcome of a pull as a headline and a detailed text. The headline is meant to follow the
+/// image's name, as in "alpine:3.20 is not cached." `time` formats a time for the user.
 pub fn headline(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (String, String) {
     if let Some(reason) = &explained.refused {
         return ("may not be pulled.".to_owned(), sentence(reason));

@@ -126,8 +126,8 @@ fn array(schema: &Value, value: Value, unknown: UnknownKeys) -> Result<Value, Sc
 fn text(schema: &Value, value: Value) -> Option<Value> {
     let text = match value {
         Value::String(text) => text,
-        // Only integers are accepted as text. Other numbers have lost their spelling in parsing: 1.50 would become
-        // "1.5".
+        // An integer is converted to a string, but a float is refused. Parsing has lost the float's original spelling,
+        // so that `1.50` would become `"1.5"`.
         Value::Number(number) if !number.is_f64() => number.to_string(),
         Value::Bool(truth) => truth.to_string(),
         _ => return None,

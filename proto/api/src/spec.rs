@@ -29,9 +29,9 @@ pub static IDENTITY_PROVIDER: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<I
 pub static CLAIM_RULE: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<ClaimRuleSpec>);
 pub static GITLAB: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<GitLabSpec>);
 
-/// The fields of an upstream that the command line, files and web forms handle generically. The name, the URL and the
-/// credentials are left out, because each client handles them specially. `cache_validity_hours` is left out, because it
-/// only duplicates `cache_validity_seconds` for `/api/v4`.
+/// The upstream settings for which command-line flags, configuration file keys and web form values are derived
+/// automatically. The name, the URL and the credentials are left out, because each client has its own code for them.
+/// `cache_validity_hours` is left out, because it duplicates `cache_validity_seconds`.
 pub fn upstream_settings() -> impl Iterator<Item = &'static Field> {
     let others = ["name", "url", "username", "password", "cache_validity_hours"];
     UPSTREAM.iter().filter(move |field| !others.contains(&field.name.as_str()))
@@ -117,8 +117,8 @@ impl Field {
         (self.stored)(&self.name, value)
     }
 
-    /// Converts a value that the server reported to the value that sets it in a request. A null text becomes an empty
-    /// text, because null in a request leaves the field unchanged.
+    /// Converts a field's value from a response into the value that a request must send to set it. For a text field,
+    /// null becomes an empty string, because null in a request means "leave unchanged".
     pub fn requested(&self, reported: &Value) -> Value {
         if reported.is_null() && matches!(self.kind, FieldKind::Text) { "".into() } else { reported.clone() }
     }
@@ -144,7 +144,7 @@ fn stored_value<S: Spec>(name: &str, value: &Value) -> Result<Value, String> {
     let mut fields = S::example();
     fields[name] = value.clone();
     let stored = S::deserialize(&fields).map_err(|error| error.to_string())?.stored().map_err(|error| error.reason)?;
-    // The server does not report some fields, such as a password.
+    // Fields that the server never returns, such as a password, are missing from `stored`. They keep the given value.
     Ok(stored.get(name).unwrap_or(value).clone())
 }
 
@@ -159,8 +159,8 @@ fn properties(schema: &Value) -> Vec<Field> {
         stored: |_, value| Ok(value.clone()),
     };
     let mut fields: Vec<Field> = schema["properties"].as_object().into_iter().flatten().map(field).collect();
-    // Restores the order of declaration. The schema's `properties` are sorted by name, but its `required` list has all
-    // always-serialised fields in the order of the struct.
+    // Sorts the fields into the order of the Rust struct. The schema's `properties` are sorted by name, but its
+    // `required` list keeps the struct's order. Fields that are not in that list come last.
     let position = |field: &Field| schema["required"].as_array()?.iter().position(|name| *name == field.name);
     fields.sort_by_key(|field| position(field).unwrap_or(usize::MAX));
     fields

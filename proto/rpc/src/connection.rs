@@ -38,8 +38,8 @@ impl PeerConnection {
         Self { stream, certificate: PeerCertificate(certificate), end: Some(Box::pin(end)) }
     }
 
-    /// Returns an error once the `end` future has completed, which aborts the connection. Writes check this as well as
-    /// reads, because HTTP/2 stops reading while its writes are blocked.
+    /// Returns an error once the `end` future has completed, which aborts the connection. Both reads and writes call
+    /// this method. A check on reads alone is not enough, because HTTP/2 stops reading while its writes are blocked.
     fn check_end(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if self.end.as_mut().is_some_and(|end| end.as_mut().poll(cx).is_pending()) {
             return Ok(());

@@ -72,8 +72,8 @@ impl Handshakes {
         self.begun.push((client, handshake));
     }
 
-    /// Aborts handshakes until at most three quarters of `most` are running. Freeing a quarter at once avoids a search
-    /// for each new connection during a flood.
+    /// Aborts handshakes until at most three quarters of the limit `most` are running. Choosing which to abort scans
+    /// the whole list. Freeing a quarter at once avoids repeating that scan for every new connection during a flood.
     fn make_room(&mut self, most: usize) {
         self.begun.retain(|(_, handshake)| !handshake.is_finished());
         let surplus = unidentified_connections::remove_surplus(&mut self.begun, most - most / 4, |(client, _)| *client);

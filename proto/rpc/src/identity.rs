@@ -23,8 +23,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::connection::{Connection, PeerConnection};
 
-/// The shortest pause before the certificate of an open connection is verified again. Without it, a chain that contains
-/// an expired but unneeded certificate would be verified in a busy loop.
+/// The minimum pause between two checks of the peer's certificates on an open connection. A check is due when the first
+/// certificate of the chain expires. If that certificate is not needed, the chain stays valid, and the check would
+/// otherwise repeat in a busy loop.
 const VERIFY_PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// The role of a process. The certificate of the process proves the role with a fixed DNS name, independent of the host
@@ -106,9 +107,10 @@ pub enum CertificateError {
     Validity,
 }
 
-/// The certificates of a process for mutual TLS. Clones share them. After [`Identity::replace`], new connections use
-/// the new certificates, and the other side of each open connection is verified again: the connection ends if none of
-/// the new authorities has signed its certificate. It also ends when that certificate expires.
+/// The certificates of a process for mutual TLS. Clones share them.
+///
+/// After [`Identity::replace`], new connections use the new certificates. An open connection is closed if none of the
+/// new authorities has signed the peer's certificate. It is also closed when the peer's certificate expires.
 #[derive(Clone)]
 pub struct Identity(Arc<watch::Sender<Arc<MutualTls>>>);
 

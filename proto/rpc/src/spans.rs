@@ -37,8 +37,8 @@ pub async fn served<T>(
 ) -> Result<T, Status> {
     let Some(trace) = trace else { return answer.await };
     let result = trace.run(answer).await;
-    // A failed call does not force the export of this server span. The caller's own span already shows the failure, and
-    // is exported if the caller's request fails.
+    // This span is exported only if the trace is sampled, even if the call has failed. The failure is not lost: the
+    // caller records it in its own span, and exports that span if its request fails.
     let span = described(trace.end(ExportWhen::Sampled, || method.to_owned()), method);
     span.end(result.as_ref().err().map(|status| status.code().description()));
     result

@@ -57,8 +57,9 @@ pub fn remove_surplus<T>(connections: &mut Vec<T>, kept: usize, client: impl Fn(
             (*newer, position)
         })
         .collect();
-    // Sorts the connections into the order of removal. A connection comes first if its client has opened the most
-    // connections after it. Ties go to the oldest connection.
+    // Sorts the connections so that those to remove come first. `newer` counts a connection and all later ones from the
+    // same client. The highest count comes first, so the busiest client loses its oldest connections. On a tie, the
+    // older connection comes first.
     by_surplus.sort_unstable_by(|(newer, position), other| other.0.cmp(newer).then(position.cmp(&other.1)));
     let mut is_surplus = vec![false; connections.len()];
     for (_, at) in by_surplus.iter().take(connections.len().saturating_sub(kept)) {

@@ -16,8 +16,8 @@ use crate::image::name::{Reference, RepositoryName, Tag};
 use crate::limits;
 use crate::time::Timestamp;
 
-/// The initial back-off after an upstream has answered 404 for a tag. An upstream with a lower priority serves the tag
-/// meanwhile. After this time, the first upstream is asked again.
+/// How long an upstream is not asked for a tag after its first 404 for that tag. An upstream with a lower priority
+/// serves the tag meanwhile. Further 404 responses lengthen the pause.
 const ABSENCE_MIN: Duration = Duration::from_secs(5);
 
 /// One entry of one upstream's cache: a manifest under a tag, a manifest under a digest, or a blob.
@@ -64,9 +64,9 @@ pub struct CachedEntry {
     pub usage: Usage,
 }
 
-/// The name of an object in the object store: the digest of its bytes, and a number. The number is unique to the
-/// download that wrote the object (it is the fencing token of the download's lease). A late DELETE of one writer's
-/// object therefore never removes another writer's.
+/// The name of an object in the object store. It consists of the content's digest and a number that is unique to the
+/// download (the fencing token of its lease). Two downloads of one digest thus write different objects, so a delayed
+/// DELETE of the first cannot remove the second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectKey {
     /// The digest of the object's bytes.
@@ -93,16 +93,17 @@ pub struct BlobLocation {
     pub stored_at: Timestamp,
 }
 
-/// The record that an upstream serves a digest in a repository. A gateway serves stored bytes for a repository only if
-/// this record exists.
+/// Permits one repository of an upstream to serve a digest. A gateway serves stored bytes only if this record exists.
 ///
-/// The record is written in two cases. Either this upstream itself delivered the whole content, and the content was
-/// verified. Or another upstream with the same registry address did, and a HEAD request to this upstream, with its own
-/// credentials and verified TLS, confirms that the repository has the content.
+/// The record is written when this upstream has delivered the whole content and the digest has been verified. It is
+/// also written without a download if another upstream with the same registry address has delivered the content. In
+/// that case, a HEAD request with this upstream's credentials, over verified TLS, must confirm that the repository has
+/// the content.
 ///
-/// A reference in a manifest grants no access to a digest. Otherwise any user could add an upstream, and have it serve
-/// a manifest that names another tenant's layer. The record is valid until the entry is purged, or the upstream's URL
-/// or user name changes.
+/// A manifest that references the digest is not enough. Otherwise any user could read another tenant's layer, by adding
+/// an upstream that serves a manifest with the layer's digest.
+///
+/// The record is valid until the entry is purged, or the upstream's URL or user name changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContentAccess {
     /// Size of the content in bytes.
@@ -199,9 +200,9 @@ impl TagEntry {
         self.gone_since.is_some() && self.created_at == Timestamp(0)
     }
 
-    /// Whether the cached tag may be served at `now`. A `validity` of zero means that it stays fresh forever.
-    /// `stale_if_error` counts from the end of the validity. An entry whose `checked_at` lies in the future is stale,
-    /// because its age is unknown.
+    /// Whether the cached tag may be served at `now`. The tag is fresh for `validity` after its last check, or for ever
+    /// if `validity` is zero. It is then stale for `stale_if_error`, and expired after that. A tag whose `checked_at`
+    /// lies in the future is stale, because its age is unknown.
     pub fn freshness(&self, now: Timestamp, validity: Duration, stale_if_error: Duration) -> Freshness {
         let age = now.age_of(self.checked_at);
         if validity.is_zero() || age.is_some_and(|age| age < validity) {
@@ -214,7 +215,8 @@ impl TagEntry {
     }
 }
 
-/// Records which upstream of a virtual registry serves a tag. It is the result of last asking the upstreams in order.
+/// Records which upstream serves a tag for a virtual registry. A gateway finds that upstream by asking the registry's
+/// upstreams in order of priority.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
     /// The upstream that has the tag.

@@ -16,8 +16,8 @@ use crate::time::Timestamp;
 /// interrupts no work.
 pub const SESSION_TTL: Duration = Duration::from_secs(3);
 
-/// How often a gateway sends a keep-alive to the metadata nodes. That allows three attempts before the gateway counts
-/// as dead, after [`SESSION_TTL`].
+/// How often a gateway sends a keep-alive to the metadata nodes. The gateway has three attempts before [`SESSION_TTL`]
+/// passes and the nodes consider it dead.
 pub const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(1);
 
 /// Identifies a gateway's session: its registration with the metadata nodes, which lasts while it sends keep-alives.
@@ -52,16 +52,16 @@ pub struct AcquireRequest {
     pub session: SessionId,
     /// The download that the lease is requested for.
     pub key: LeaseKey,
-    /// The cache entry under which the download will be recorded. If the content is already stored and this entry may
-    /// serve it, the response is `Acquired::Stored`, and no lease is granted.
+    /// The cache entry under which the download will be recorded. If the content is already stored and the entry's
+    /// repository is permitted to serve it, no lease is granted, and the response is `Acquired::Stored`.
     pub entry: EntryRef,
     /// The upstream's cache generation (epoch) as the requesting gateway knows it. A new URL or user name raises the
     /// epoch, so a gateway with outdated settings gets no lease.
     pub upstream_epoch: Epoch,
     /// The region whose object store is checked for the content.
     pub region: RegionId,
-    /// Identifies a stored object that the gateway found missing or damaged. The request ignores that object, so that
-    /// the content can be downloaded again.
+    /// Set if the gateway has found the stored copy missing or damaged. The value is the token in that copy's object
+    /// key. The copy then does not count as stored, so that a lease for a new download can be granted.
     pub unreadable: Option<FencingToken>,
 }
 
@@ -72,9 +72,9 @@ pub struct Completion {
     pub key: LeaseKey,
     /// The lease's fencing token. The completion is refused if the lease is no longer held under this token.
     pub token: FencingToken,
-    /// The revision (raft log index) at which the download began. If the lease passed to another gateway, this is the
-    /// revision of its first grant. The result is discarded if the cache was purged or the upstream was changed after
-    /// this revision.
+    /// The revision (raft log index) at which the download began. If one gateway has taken over the download from
+    /// another, this is when the first gateway got the lease. The result is discarded if the cache was purged or the
+    /// upstream was changed after this revision.
     pub began: Revision,
     /// The cache entry that the download was for.
     pub entry: EntryRef,
@@ -99,12 +99,12 @@ pub struct FetchedContent {
     pub kind: ContentKind,
     /// For a manifest, the blobs and manifests that it refers to.
     pub children: Vec<Descriptor>,
-    /// Set if the new object replaces a missing or damaged copy of the same content. The token is part of that copy's
-    /// object key.
+    /// Set if the new object replaces a missing or damaged copy of the same content. The value identifies that copy: it
+    /// is the token in the copy's object key.
     pub unreadable: Option<FencingToken>,
-    /// Whether the content was copied from another region's object store, without asking an upstream. Only the location
-    /// of the new copy is then recorded. Copying does not entitle a repository to serve the content, so the cache entry
-    /// must already have that right.
+    /// Whether the content was copied from another region's object store instead of being downloaded from an upstream.
+    /// If so, the metadata records only where the new copy is. It does not give the repository permission to serve the
+    /// content, so the repository must have that permission already.
     pub copied: bool,
     /// The group (tenant) that is charged for the object's space in the store.
     pub group: GroupId,
@@ -143,15 +143,16 @@ pub enum TagVerdict {
         digest: Digest,
         /// The upstream's own `ETag`.
         upstream_etag: Option<String>,
-        /// The virtual registry through which the tag was requested. The metadata records that this upstream serves the
-        /// tag for that registry. `None` if the client named the upstream itself.
+        /// The virtual registry through which the tag was requested, so that the metadata can record which of its
+        /// upstreams has the tag. `None` if the client addressed the upstream directly.
         registry: Option<RegistryId>,
         /// The upstreams with a higher priority that do not have the tag.
         not_here: Vec<UpstreamId>,
         /// The version of the registry's upstream configuration ([`crate::configuration::registry::Registry::routing`])
         /// when the tag was looked up.
         routing: Revision,
-        /// How long ago the upstream answered. Not zero if the answer is recorded after an outage of the metadata.
+        /// How long ago the upstream answered. This is zero, unless the gateway had to postpone recording the answer
+        /// because the metadata nodes were unavailable.
         age: Duration,
         /// The group of the client that pulls the tag.
         group: GroupId,
@@ -160,16 +161,15 @@ pub enum TagVerdict {
     NotHere {
         /// The upstream explicitly denies the image, so that a cached copy must not be served either.
         forbidden: bool,
-        /// Set if the request was a re-check: this virtual registry gets the tag from an upstream with a lower
-        /// priority, and asked whether this upstream has the tag by now. The negative answer is then cached for that
-        /// registry.
+        /// The virtual registry for which the negative answer is cached. It is set only if that registry already gets
+        /// the tag from an upstream with a lower priority, and was checking whether this upstream has the tag by now.
         registry: Option<RegistryId>,
     },
 }
 
-/// A request to let an upstream serve stored content without downloading it again. Another upstream with the same
-/// registry address delivered the content, and this upstream has confirmed by a HEAD request, with its own credentials,
-/// that its repository has the content too.
+/// A request to let an upstream serve content that is already stored, without downloading it again. The content was
+/// downloaded through another upstream with the same registry address. A HEAD request with this upstream's own
+/// credentials has confirmed that it has access to the content too.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessByHead {
     /// The cache entry that is to serve the content. Its reference is the content's digest.

@@ -25,8 +25,8 @@ pub struct StoreUsage {
     /// The number of objects that await deletion.
     pub retired_objects: u64,
     pub retired_bytes: u64,
-    /// Every object that was used after this time is still stored. It is the most recent last use of any evicted
-    /// object. `None` before the first eviction.
+    /// The latest last-use time among all evicted objects. So no object that was used after this time has been evicted.
+    /// `None` before the first eviction.
     pub evicted_until: Option<Timestamp>,
 }
 
@@ -143,8 +143,8 @@ pub struct ReferencedObject {
     pub stored: StoredObject,
     /// The repositories that may serve the object, at most a thousand.
     pub references: Vec<(UpstreamId, RepositoryName)>,
-    /// When each repository in `references` last used the object. Empty unless the query set `with_last_use`.
-    /// `stored.last_used` cannot be shown instead, because it reveals the pulls of other groups.
+    /// When each repository in `references` last used the object. Empty unless the query set `with_last_use`. Reports
+    /// show these times and not the object's overall `last_used`, which would reveal when other tenants pulled it.
     pub last_uses: Vec<Timestamp>,
 }
 
@@ -170,10 +170,11 @@ pub struct EvictObjects {
     pub region: RegionId,
     /// The target size: how many bytes may remain stored after the eviction, not counting objects that await deletion.
     pub live_bytes: u64,
-    /// Patterns of the images that must not be evicted.
+    /// Patterns of the images that are protected from this eviction.
     pub protected: Vec<ProtectedImages>,
-    /// If set, the command evicts nothing. It only clears the marks that earlier evictions put on the objects of
-    /// protected images, so that the next eviction examines those objects again.
+    /// If set, the command evicts nothing, and only clears the "protected" marks on stored objects. Earlier evictions
+    /// set these marks in order to skip the objects. The next eviction then checks again whether they are still
+    /// protected.
     pub forget_protected: bool,
     /// The capacity in bytes that is divided among the groups. The protected images of a group are exempt from eviction
     /// only while the group stays within its share.
@@ -186,7 +187,8 @@ pub struct EvictObjects {
 /// `upstream <name>`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ProtectedImages {
-    /// The group or upstream whose images are protected. [`DEFAULT_GROUP`] if the text names neither.
+    /// The group or upstream whose images are protected. If the pattern has no `group` or `upstream` prefix, this is
+    /// the group [`DEFAULT_GROUP`].
     pub owner: ImageOwner,
     image: ImagePattern,
     /// `None` protects the whole repository.
@@ -199,7 +201,7 @@ pub struct ProtectedImages {
 pub enum ImageOwner {
     /// All upstreams of a group.
     Group(GroupRef),
-    /// An upstream of the group [`DEFAULT_GROUP`], by its name, or any upstream, by its id.
+    /// One upstream, given by its id or its name. A name is looked up only in the group [`DEFAULT_GROUP`].
     Upstream(String),
 }
 
@@ -207,7 +209,7 @@ pub enum ImageOwner {
 pub const DEFAULT_GROUP: &str = "default";
 
 impl ImageOwner {
-    /// Whether this value names `upstream` or its group, `group`.
+    /// Whether `upstream` is this owner or belongs to it. `group` must be the upstream's group.
     pub fn has(&self, group: &Group, upstream: &Upstream) -> bool {
         match self {
             Self::Group(GroupRef::Id(id)) => group.id == *id,

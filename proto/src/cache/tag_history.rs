@@ -9,10 +9,11 @@ use crate::image::name::{RepositoryName, Tag};
 use crate::limits;
 use crate::time::Timestamp;
 
-/// The maximum number of digests in the history of a tag. Rules can delay new digests by at most 30 days, and this
-/// limit covers that time for a tag that moves every night. A full history makes the tag's row about 2 kB.
+/// The maximum number of digests in the history of a tag. A rule can make clients get a tag's digest from up to 30 days
+/// ago. This limit covers those 30 days for a tag that changes every night. A full history takes about 2 kB.
 const HISTORY_MAX: usize = 50;
-/// How many of the most recent digests are never dropped from a history, because a roll-back goes to one of them.
+/// This many of a tag's most recent digests always stay in its history, because the tag may be rolled back to one of
+/// them.
 const RECENT: usize = 10;
 
 /// A digest, and when Roadstead first saw the tag point to it.
@@ -44,7 +45,8 @@ pub struct DigestTags {
 /// A tag that has pointed to the queried manifest, either directly or through an image index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DigestTag {
-    /// `None` for an index that no tag has pointed to. `first_seen_at` is then the time of the index's first download.
+    /// The tag. `None` if the manifest belongs to an image index that has never had a tag. In that case,
+    /// `first_seen_at` is when the index was first downloaded.
     pub tag: Option<Tag>,
     pub digest: Digest,
     pub first_seen_at: Timestamp,
@@ -70,11 +72,11 @@ impl TagHistory {
     }
 }
 
-/// The position of the digest to drop from a tag's full history.
+/// Chooses the digest to drop from a tag's full history, and returns its index.
 ///
-/// A cooldown rule delays new digests, and needs a digest that is older than its delay to serve meanwhile. So the
-/// oldest digest is dropped only if the second oldest is older than the longest possible delay. Otherwise the digest
-/// whose neighbours are closest in time is dropped, so that even a tag that moves every hour keeps an old digest.
+/// The history must keep an old digest, because a `cooldown` rule serves one while newer digests are too young. So the
+/// oldest digest is dropped only if the second oldest is old enough for every such rule. Otherwise the function drops
+/// the digest that leaves the smallest time gap in the history.
 fn least_needed(digests: &[SeenDigest], now: Timestamp) -> usize {
     let last = digests.len() - 1;
     if now.since(digests[last - 1].first_seen_at) >= limits::COOLDOWN_MAX {

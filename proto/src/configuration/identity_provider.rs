@@ -147,11 +147,10 @@ impl Claims {
         &self.0
     }
 
-    /// Ranks lists of claims: a greater value matches fewer tokens. The number of claims is compared first, and then
-    /// the specificity of their patterns.
+    /// A sort key for how specific this list of claims is. A list with more claims ranks higher. If the numbers are
+    /// equal, the list with the narrower patterns ranks higher.
     ///
-    /// Suppose that every token matched by list A is also matched by list B. Then A has every claim of B, with patterns
-    /// that are no wider, so A never ranks below B.
+    /// So a list that only adds claims to another list, or narrows its patterns, never ranks below that list.
     pub fn specificity(&self) -> (usize, Specificity) {
         (self.0.len(), self.0.iter().map(|claim| claim.value.specificity()).sum())
     }

@@ -1,8 +1,8 @@
 //! The prefix that selects a virtual registry in an image name: `ci` in `cache.example/ci/library/python`.
 //!
-//! Docker sends a request for `docker.io/bitnami/redis` to its mirror as `/v2/bitnami/redis`, with no sign that it
-//! means Docker Hub. A prefix `bitnami` would capture that request. So a prefix that is derived from a registry's name
-//! is never a possible account name at Docker Hub.
+//! Prefixes can collide with account names at Docker Hub. Docker asks its mirror for `docker.io/bitnami/redis` as
+//! `/v2/bitnami/redis`, so a virtual registry with the prefix `bitnami` would capture that request. Automatically
+//! derived prefixes therefore avoid all names that could be Docker Hub accounts.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -19,7 +19,7 @@ const LENGTH_MAX: usize = 100;
 /// Names that cannot be a prefix: the first segments of the gateway's other URL paths, and `localhost`, which clients
 /// take for a host.
 const RESERVED: [&str; 7] = ["api", "jwt", "localhost", "ui", "v1", "v2", "virtual_registries"];
-/// Accounts of Docker itself at Docker Hub. They are shorter than the four characters that other accounts need.
+/// Docker Hub accounts with fewer than the usual minimum of four characters. They belong to Docker itself.
 const SHORT_HUB_ACCOUNTS: [&str; 3] = ["ai", "dhi", "mcp"];
 
 /// The first segment of a repository name, which selects a virtual registry. It contains no dot, because clients take a
@@ -36,12 +36,14 @@ impl Prefix {
     /// Derives a prefix of the form `<group>_<name>` from the name of a registry. In the cluster's first group, the
     /// name alone is used, unless it could be an account name at Docker Hub.
     pub fn of_name(group_path: &str, is_first_group: bool, name: &str) -> Option<Self> {
-        // A slug contains no underscore, so a registry's name cannot imitate the prefix of another group.
+        // Reduces a name to lower-case words joined by hyphens. The result has no underscore, so a registry's name
+        // cannot imitate the `<group>_<name>` prefix of another group.
         let slug = |text: &str| {
             let words = text.split(|char: char| !char.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
             words.collect::<Vec<_>>().join("-").to_ascii_lowercase()
         };
-        // A group's first registry is named after the group. It gets `GROUP_all` instead of `GROUP_GROUP`.
+        // A group's first registry has the same name as the group. Its prefix becomes, for example, `shop_all` instead
+        // of `shop_shop`.
         let name = if name == group_path { FIRST.to_owned() } else { slug(name) };
         let alone = name.parse::<Self>().ok().filter(|alone| is_first_group && !alone.may_be_hub_account());
         alone.or_else(|| {

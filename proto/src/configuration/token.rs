@@ -12,7 +12,8 @@ pub const TOKEN_PREFIX: &str = "rst_";
 /// Name of the admin token, which belongs to the first group.
 pub const ADMIN_TOKEN_NAME: &str = "admin";
 
-/// SHA-256 of a token. Tokens have 256 random bits, so that a plain hash is secure, and it costs nothing per pull.
+/// The SHA-256 hash of an access token. A slow password hash is not needed, because a generated token has 256 random
+/// bits. The hash is therefore cheap enough to compute on every pull.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TokenHash(pub [u8; 32]);
 

@@ -1,4 +1,4 @@
-//! Filters the audit log and the statistics by image, as their query parameter `image` requests.
+//! The filter behind the query parameter `image`, which narrows the audit log or the statistics to matching images.
 
 use std::str::FromStr;
 

@@ -76,7 +76,8 @@ impl Namespace {
         DOCKER_HUB.contains(&self.as_str())
     }
 
-    /// Whether this is a well-known public or cloud registry, and so cannot be a name of Roadstead itself.
+    /// Whether this is the host of a well-known public or cloud registry, such as `quay.io`. Such a host cannot be the
+    /// address of this Roadstead installation.
     pub fn is_well_known(&self) -> bool {
         self.is_docker_hub()
             || PUBLIC.contains(&self.as_str())

@@ -23,8 +23,8 @@ pub struct Pattern {
 #[derive(Debug)]
 pub struct PatternInput<'a> {
     text: &'a [u8],
-    /// For each of the 256 byte values, a bitmap of its positions in the text, in 64-bit words. Built on demand,
-    /// because most patterns already fail at their literal start.
+    /// 256 bitmaps, one for each byte value, that mark where that byte occurs in the text. They are built on first use,
+    /// because most patterns are already ruled out by the characters before their first wildcard.
     positions: OnceCell<Vec<u64>>,
 }
 
@@ -103,8 +103,8 @@ impl Pattern {
         if self.is_exact() {
             return input.text == start;
         }
-        // A text of up to 255 bytes, such as a name or a tag, needs at most four 64-bit words for its bitmap of
-        // positions. These cases use arrays, which fit into registers.
+        // The matcher keeps one bit for each position in the text. Names and tags have at most 255 bytes, so four
+        // `u64`s are enough. For those sizes it gets a fixed array, which fits into registers.
         input.text.starts_with(start)
             && match input.words() {
                 1 => input.is_reached(start.len(), rest, [0; 1]),
@@ -154,8 +154,8 @@ impl<'a> PatternInput<'a> {
         Self { text: text.as_bytes(), positions: OnceCell::new() }
     }
 
-    /// The number of 64-bit words in a bitmap with one bit for each byte of the text, and one for its end. Three is
-    /// rounded up to four, so that the matcher needs fewer array sizes.
+    /// How many `u64`s hold one bit for each position in the text, including its end. A result of 3 is rounded up to 4,
+    /// so that the matcher is only compiled for arrays of 1, 2 and 4 words.
     fn words(&self) -> usize {
         match self.text.len() / 64 + 1 {
             3 => 4,
@@ -175,12 +175,12 @@ impl<'a> PatternInput<'a> {
         &positions[usize::from(byte) * words..][..words]
     }
 
-    /// Whether `tokens` match the text from position `from` to its end. `reached` must be all zero, with as many words
-    /// as the text's bitmap.
+    /// Whether the pattern `tokens` matches the text from position `from` to its end. `reached` is a zeroed scratch
+    /// bitmap with one bit for each text position.
     ///
-    /// `reached` has one bit for every text position that the tokens so far can reach, and each token advances all
-    /// these positions at once. So a token takes some nanoseconds for any pattern and text. This matters because all
-    /// rules are evaluated on every pull, and a backtracking matcher is a hundred times slower on hostile patterns.
+    /// A set bit means that the tokens so far match the text up to that position. Each token updates all bits at once,
+    /// so it takes only nanoseconds. This matters because every pull evaluates all rules, and a backtracking matcher is
+    /// a hundred times slower on hostile patterns.
     fn is_reached(&self, from: usize, tokens: &[PatternToken], mut reached: impl AsMut<[u64]>) -> bool {
         let reached = reached.as_mut();
         let words = reached.len();
@@ -200,7 +200,9 @@ impl<'a> PatternInput<'a> {
     }
 }
 
-/// Matches a literal byte: keeps the reached positions that are in `positions`, and advances them by one.
+/// Matches one literal byte of a pattern. Both arguments are bitmaps of text positions: `reached` marks where the match
+/// so far can end, and `positions` marks where the byte occurs. `reached` becomes their intersection, shifted by one
+/// position.
 fn step(reached: &mut [u64], positions: &[u64]) {
     let mut carry = 0;
     for (word, positions) in reached.iter_mut().zip(positions) {
@@ -210,7 +212,8 @@ fn step(reached: &mut [u64], positions: &[u64]) {
     }
 }
 
-/// Matches `**`: marks every position from the first reached one on as reached.
+/// Matches `**`. The bitmap `reached` marks the text positions where the match so far can end. `**` matches any
+/// characters, so all bits after the first set bit are set too.
 fn fill(reached: &mut [u64]) {
     let mut has_started = false;
     for word in reached {
@@ -220,9 +223,11 @@ fn fill(reached: &mut [u64]) {
     }
 }
 
-/// Matches `*`: extends each reached text position up to the next slash. The positions without a slash form runs of
-/// ones. Adding a reached bit to such a run carries to its end, so the bits that change are the positions that `*` can
-/// cover.
+/// Matches `*`. The bitmap `reached` marks the text positions where the match so far can end. Each set bit is extended
+/// up to the next slash in the text.
+///
+/// One addition does this. In `!slashes`, each path segment is a run of ones. Adding a bit inside a run flips all bits
+/// from there to the slash, and the flipped bits are the new positions.
 fn fill_segments(reached: &mut [u64], slashes: &[u64]) {
     let mut carry = false;
     for (word, slashes) in reached.iter_mut().zip(slashes) {

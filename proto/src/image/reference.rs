@@ -37,8 +37,8 @@ const SWITCHES: [&str; 18] = [
 /// A parsed image reference.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageReference {
-    /// The virtual registry that the reference names, by a path such as `virtual_registries/container/1/` or by the
-    /// registry's name prefix.
+    /// The virtual registry that the reference selects, if any. It is selected either by id, as in
+    /// `virtual_registries/container/1/alpine`, or by its prefix, such as `team` in `team/alpine`.
     pub registry: Option<RegistryId>,
     /// The host, such as `quay.io`.
     pub namespace: Option<Namespace>,
@@ -58,9 +58,10 @@ pub(crate) fn takes_value(word: &str) -> bool {
     word.starts_with('-') && !word.contains('=') && !SWITCHES.contains(&word)
 }
 
-/// Extracts the image from a pull command such as `docker pull nginx`. If the command names no image or several, a
-/// fixed description is returned, because the command may contain a password. A text that is not a pull command is only
-/// trimmed.
+/// Extracts the image from a pull command such as `docker pull nginx`. Any other text is returned trimmed.
+///
+/// If the command names no image or several, a placeholder text is returned. The command itself is never returned,
+/// because it may contain a password.
 pub fn without_command(text: &str) -> &str {
     let words: Vec<&str> = text.split_whitespace().map(|word| word.trim_matches(['"', '\''])).collect();
     if let Some(image) = words.iter().find_map(|word| word.strip_prefix("docker://").or(word.strip_prefix("oci://"))) {
@@ -80,8 +81,8 @@ pub fn without_registry(text: &str) -> &str {
     split(without_command(text)).map_or(text, |(_, _, name)| name)
 }
 
-/// Splits an image name into the virtual registry in its path, its host, and the rest. At most one of the first two is
-/// set. `None` if the path of the virtual registry is malformed.
+/// Splits an image name into (virtual registry id, host, remaining name). `virtual_registries/container/1/alpine` has
+/// an id, and `quay.io/app` has a host; no name yields both. Returns `None` if the id is malformed.
 fn split(image: &str) -> Option<(Option<RegistryId>, Option<Namespace>, &str)> {
     if let Some((_, path)) = image.split_once(BY_NUMBER) {
         let (registry, name) = path.split_once('/')?;

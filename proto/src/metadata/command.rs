@@ -33,8 +33,8 @@ pub struct Proposal {
 /// Every change of the metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
-    /// Applies `command`, unless the configuration would then exceed `quota`. Also refused if anonymous clients could
-    /// then pull from another group's upstream, unless `open_shared_upstreams` is set.
+    /// Applies `command` with two additional checks. The configuration must stay within `quota`. And anonymous clients
+    /// must not gain access to an upstream of another group (tenant), unless `open_shared_upstreams` is set.
     Within {
         quota: ConfigurationQuota,
         /// Whether an admin has confirmed that anonymous clients may pull from an upstream of another group.
@@ -140,7 +140,8 @@ pub enum Command {
         /// The encrypted private key.
         sealed: SealedSecret,
         public: [u8; 32],
-        /// The newest key that the proposer knows, so that only one key is added if several gateways try at once.
+        /// The newest existing key, as the sender of the command saw it. If several gateways try to add a key at once,
+        /// this value is out of date for all but the first, so only one key is added.
         newest: Option<SigningKeyId>,
     },
     /// Stops a signing key from signing new tokens.
@@ -151,15 +152,16 @@ pub enum Command {
         /// The encrypted private key.
         sealed: SealedSecret,
     },
-    /// Replaces the password of an upstream by the same password, encrypted under another secret key. Cache entries
-    /// stay valid.
+    /// Stores an upstream's password re-encrypted with a new secret key. The password itself is unchanged, so the
+    /// upstream's cache entries stay valid.
     ResealCredentials {
         upstream: UpstreamId,
         /// The encrypted password.
         password: SealedSecret,
         /// The new fingerprint of the credentials. It is derived with the secret key, so it changes with that key.
         id: CredentialId,
-        /// Refuses the command if the upstream changed after this time: the password may have been replaced.
+        /// The command is refused if the upstream was changed after this time. That change may have set a new password,
+        /// which must not be overwritten with the old one.
         if_updated_at: Timestamp,
     },
     /// Creates an identity provider, or replaces its settings.
@@ -199,15 +201,15 @@ pub enum Command {
     UpdateCleanupPolicy(UpdateCleanupPolicy),
     /// Removes the cleanup policy of a group.
     DeleteCleanupPolicy(GroupId),
-    /// Evicts the next batch of a group's stored objects that were unused for longer than its cleanup policy allows.
-    /// Begins a new run of the policy if one is due.
+    /// Runs one step of a group's cleanup policy: evicts a batch of stored objects that have been unused for too long.
+    /// Starts a new cleanup run if one is due.
     EvictUnused {
         region: RegionId,
         group: GroupId,
         /// Patterns of the images that must not be evicted.
         protected: Vec<ProtectedImages>,
-        /// The current time, as confirmed by other machines' clocks. Ages are counted only up to this time, so that one
-        /// wrong clock cannot make objects look old.
+        /// The current time, checked against the clock of another machine. The age of an object is measured up to this
+        /// time at most, so that a clock that runs ahead cannot cause early evictions.
         confirmed: Timestamp,
     },
     /// Examines the next batch of an upstream's cache entries. Removes those that count against the quota of `group`
@@ -236,8 +238,8 @@ pub enum Command {
     },
     /// Records the result of a download, and releases the lease that gave the gateway the exclusive right to it.
     Complete(Completion),
-    /// Records that an upstream may serve already stored content in a repository, after a HEAD request has confirmed
-    /// that the upstream has it too.
+    /// Allows an upstream to serve a blob or manifest that is already stored, without downloading it again. The gateway
+    /// sends this after a HEAD request has shown that the upstream has the digest in the repository.
     RecordAccess(AccessByHead),
     /// Marks the least recently used objects of a region for deletion.
     EvictObjects(EvictObjects),
@@ -256,12 +258,15 @@ pub enum Command {
     /// Removes the next batch of cache entries that are invalid because their upstream was deleted or changed, or its
     /// cache was cleared.
     DropInvalidated,
-    /// Runs the next step of the daily removal of rows that have expired, or that refer to something deleted. Does
-    /// nothing once today's run is complete. The value is the current time as confirmed by another machine's clock.
-    /// Data that cannot be restored is removed only if it has expired by that time too.
+    /// Runs one step of the daily scan that removes expired and orphaned rows. Does nothing once today's scan is
+    /// complete.
+    ///
+    /// The value is the current time, checked against another machine's clock. Irreplaceable rows must have expired by
+    /// this time too, so that one wrong clock cannot delete them.
     Sweep(Timestamp),
-    /// Records which upstream serves a tag in a virtual registry. This is needed if the tag was cached through another
-    /// registry that shares the upstream. Does nothing if the upstream has no cache entry for the tag.
+    /// Records which upstream serves a tag in a virtual registry. A download normally records this. The command is for
+    /// a tag that needs no download, because another virtual registry with the same upstream has cached it. Does
+    /// nothing if the tag is not cached.
     RecordRoute(TagKey, Route),
     /// Adds a gateway's download counts and last-use times to the cache entries.
     RecordUsage {
@@ -321,8 +326,11 @@ pub struct UpdateRegistry {
     /// derived from the registry's name again.
     pub prefix: Option<Option<Prefix>>,
     pub official_images: Option<bool>,
-    /// The list of images that are downloaded regularly, before clients pull them. `Some(None)` clears it. A value with
-    /// `last_run` only records the result of such a download run, and is ignored if the list has changed since.
+    /// The registry's warm-up list: images that are downloaded regularly, before clients pull them. `Some(None)` clears
+    /// the list.
+    ///
+    /// If the value has `last_run` set, only that result of a run is stored. The result is ignored if the list has been
+    /// edited in the meantime.
     pub warm_up: Option<Option<WarmUp>>,
     pub rules: Option<RegistryRules>,
     /// If set, the change is refused unless the registry's current rules equal these (compare-and-swap).

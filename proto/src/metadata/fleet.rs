@@ -43,8 +43,8 @@ pub struct Report {
     pub requests: u64,
     /// The rate limits and failures of the upstream registries that the gateway has used recently.
     pub circuits: Vec<SourceStatus>,
-    /// A raft revision up to which the gateway allows stored objects to be deleted. It no longer reads any object that
-    /// was marked for deletion by then, except those in `read_objects`.
+    /// Tells the cluster which objects are safe to delete. The gateway has stopped reading all objects that were marked
+    /// for deletion up to this raft revision, except those in `read_objects`.
     pub released: Revision,
     /// The objects that are marked for deletion, but that the gateway is still reading.
     pub read_objects: Vec<ObjectKey>,
@@ -70,8 +70,8 @@ impl Report {
     }
 }
 
-/// The rate limits and failures of a source (a registry with one set of credentials), as one group sees them. They are
-/// kept by group, so that one group's pulls do not affect another's.
+/// The rate limit and the failures of one upstream registry, for one set of credentials and one group (tenant). Each
+/// group has its own status, so that failures caused by one group do not pause the pulls of another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceStatus {
     pub group: GroupId,
@@ -114,8 +114,8 @@ impl SourceFailure {
     }
 }
 
-/// How long a gateway keeps reporting a successful sign-in to an upstream registry, or the registry's recovery. This is
-/// longer than a change of the raft leader takes, so that a new leader gets the report too.
+/// After an upstream registry has accepted a sign-in or recovered from failures, a gateway includes that in its status
+/// reports for this long. A leader election takes less time, so a new raft leader learns of it too.
 const SUCCESS_REPORTED_FOR: Duration = Duration::from_secs(30);
 
 impl SourceStatus {

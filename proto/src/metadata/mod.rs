@@ -64,7 +64,8 @@ pub type SnapshotPieces = BoxStream<'static, Result<Vec<u8>, MetaError>>;
 
 /// Reads and changes the replicated metadata: the configuration, and the records of what is cached.
 ///
-/// Implementations provide `read`, `propose` and `watch`. The other methods are `read` with the type of its response.
+/// Implementations provide `read`, `propose` and `watch`. The query methods, such as `tag`, are typed wrappers around
+/// `read`.
 #[async_trait]
 pub trait MetaStore: Send + Sync + 'static {
     /// Runs a query. The response variant has the same name as the query variant.
@@ -92,9 +93,10 @@ pub trait MetaStore: Send + Sync + 'static {
         expect!(QueryResponse::Tag, self.read(Query::Tag(key.clone()), consistency).await?)
     }
 
-    /// The last recorded cache entry for a tag of one upstream, even if the upstream's cache was invalidated since. An
-    /// invalidated entry has an older `upstream_epoch` than the upstream, and only shows that the upstream once
-    /// delivered the tag.
+    /// Returns the last cache entry that was recorded for a tag of one upstream.
+    ///
+    /// The entry is returned even if the upstream's cache was cleared since. Its `upstream_epoch` is then older than
+    /// the upstream's `epoch`, and it only proves that the upstream once had the tag.
     async fn tag_entry(
         &self,
         upstream: UpstreamId,
@@ -128,8 +130,8 @@ pub trait MetaStore: Send + Sync + 'static {
         )
     }
 
-    /// Looks up where a digest is stored. For each queried upstream, the result also shows whether it may serve the
-    /// digest, and whether one of its manifests refers to the digest.
+    /// Looks up where the content of a digest is stored. For each upstream in the query, the result also tells whether
+    /// the upstream is known to have that content, and whether a cached manifest of the upstream refers to it.
     async fn content(&self, query: &ContentQuery, consistency: Consistency) -> Result<ContentView, MetaError> {
         expect!(QueryResponse::Content, self.read(Query::Content(query.clone()), consistency).await?)
     }

@@ -80,12 +80,13 @@ pub enum Outcome {
     Completed(CompletionResult),
 }
 
-/// The result of reporting a finished download to the metadata store. In both cases, the gateway's lease on the
-/// download is released.
+/// The response of the metadata store when a gateway reports a finished download. The gateway's lease on the download
+/// is released whether or not the download was recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CompletionResult {
-    /// The download was recorded. If it included content, the value is the object that now stores the digest. If
-    /// another gateway stored the digest first, this is that gateway's object, and the caller deletes its own copy.
+    /// The download was recorded. The value is the location of the stored content, or `None` if the download stored
+    /// nothing. If another gateway stored the same digest first, the location is that of its copy, and the caller must
+    /// delete its own.
     Live(Option<BlobLocation>),
     /// Nothing was recorded, because the cache entry was invalidated or the upstream was changed during the download.
     Outdated,

@@ -79,8 +79,8 @@ pub enum Query {
 pub enum QueryResponse {
     Configuration(Configuration),
     Tag(TagView),
-    /// The last recorded cache entry of the tag, even if the upstream's cache was invalidated since. An invalidated
-    /// entry only shows that the upstream once delivered the tag.
+    /// The last cache entry that was recorded for the tag. It is returned even if the upstream's cache was cleared
+    /// since, as proof that the upstream once had the tag.
     TagEntry(Option<TagEntry>),
     DigestTags(DigestTags),
     FetchedFrom(bool),
@@ -88,8 +88,10 @@ pub enum QueryResponse {
     Content(ContentView),
     Usage(Option<Usage>),
     Entries(EntryPage),
-    /// `None` if the cache entry does not exist or was invalidated. As an exception, an invalidated tag is returned
-    /// while it still blocks lower-priority upstreams from serving a tag of the same name.
+    /// The cache entry, or `None` if it does not exist or was invalidated.
+    ///
+    /// An invalidated tag is still returned while it reserves its name, that is, while lower-priority upstreams may not
+    /// serve that tag.
     Entry(Option<CachedEntry>),
     EntryCounts(EntryCounts),
     Tokens(Vec<TokenView>),
@@ -110,8 +112,8 @@ impl Query {
 /// What is stored about a tag of a virtual registry: which upstream serves it, and that upstream's entry.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TagView {
-    /// Which upstream served the tag last. This becomes outdated when the registry's upstreams or rules change. To
-    /// detect that, the caller must compare the `routing` revision in this value with the registry's.
+    /// Which upstream served the tag last. The value is out of date if the virtual registry's upstreams or rules have
+    /// changed since. The caller must check that its `routing` revision equals that of the registry.
     pub route: Option<Route>,
     /// The cache entry for the tag at the upstream that `route` names. `None` if it was invalidated.
     pub entry: Option<TagEntry>,
@@ -132,8 +134,8 @@ pub struct ContentQuery {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ContentView {
     pub revision: Revision,
-    /// The stored object in the queried region. It may be served only if one of `upstreams` has an `access` record.
-    /// Such a record shows that the upstream has this digest in the repository.
+    /// Where the content is stored in the queried region. Being stored is not enough to serve it: one of `upstreams`
+    /// must also have an `access` record, which proves that the upstream has this digest in the repository.
     pub location: Option<BlobLocation>,
     /// One element per queried upstream that exists, in the same order.
     pub upstreams: Vec<UpstreamContent>,
@@ -150,8 +152,8 @@ pub struct UpstreamContent {
     /// The digest's descriptor (media type and size), if a cached manifest of this upstream and repository refers to
     /// the digest.
     pub descriptor: Option<Descriptor>,
-    /// Whether a copy of the digest from another upstream may be served for this upstream. This upstream must first
-    /// confirm by a HEAD request that it has the digest too.
+    /// Whether this upstream may reuse content that was downloaded through another upstream. Before reusing it, the
+    /// gateway must check by a HEAD request that this upstream has the digest too.
     pub may_share: bool,
 }
 
@@ -172,8 +174,8 @@ pub struct EntryQuery {
     pub repository: Option<RepositoryName>,
     /// A substring of the relative path, with or without a leading slash; case is ignored.
     pub search: Option<String>,
-    /// If set, lists invalidated tags instead of valid cache entries, sorted by name. The upstream delivered these tags
-    /// before its cache was invalidated. They still keep lower-priority upstreams from serving the same name.
+    /// If set, the query lists reserved tags by name, instead of valid cache entries. A tag is reserved if the upstream
+    /// served it before its cache was invalidated. Lower-priority upstreams may not serve such a tag.
     pub reserved: bool,
     /// The page number, from 1.
     pub page: u64,
@@ -188,15 +190,14 @@ pub struct EntryPage {
     pub entries: Vec<CachedEntry>,
     /// Whether another page follows.
     pub has_next: bool,
-    /// Number of entries on all pages. `None` for a search that did not reach the end of the list, and while the index
-    /// is incomplete.
+    /// The number of matching entries on all pages. `None` if a search stopped before it had examined all entries.
     pub total: Option<u64>,
-    /// Whether there may be entries that the query did not examine: the list is longer than
-    /// [`ENTRIES_SCAN_MAX`](crate::limits::ENTRIES_SCAN_MAX), or the index is incomplete.
+    /// Whether the query stopped after [`ENTRIES_SCAN_MAX`](crate::limits::ENTRIES_SCAN_MAX) rows, so that it may have
+    /// missed entries.
     pub is_cut: bool,
 }
 
-/// The number of cache entries of each upstream. Each count carries the upstream's `epoch`, which changes whenever its
-/// whole cache is invalidated. A count with an older epoch means that the upstream has no entries.
+/// The number of cache entries of each upstream. Counts are not reset when an upstream's cache is cleared. So the
+/// caller must treat a count as zero if its `epoch` is older than the upstream's.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EntryCounts(pub Vec<(UpstreamId, EntryCount)>);

@@ -55,8 +55,8 @@ pub enum Refusal {
          stored for it; an admin can allow that with open_shared_upstreams"
     )]
     OpensSharedUpstream(UpstreamId),
-    /// A new address or account for an upstream is refused, because a registry of another group lets anonymous clients
-    /// pull from that upstream.
+    /// The upstream's address or account may not be changed, because another group's virtual registry allows anonymous
+    /// pulls from it. Anyone could then pull all images of the new account.
     #[error(
         "clients without a token pull from this upstream through registry {0} of another group, and could pull everything that \
          the new address or account gives access to; an admin has to set anonymous_pull of that registry to false first, or \
@@ -143,9 +143,9 @@ pub enum Refusal {
     /// The upstream's URL or credentials changed, or its cache was cleared, after the gateway read the configuration.
     #[error("the upstream was changed or purged")]
     EpochChanged,
-    /// A gateway has confirmed some content at an upstream by a HEAD request only, and tried to record that the
-    /// upstream may serve it. This is refused unless the content is stored, and an upstream with the same registry
-    /// address has delivered its bytes before.
+    /// A gateway tried to reuse stored content for an upstream without downloading it, on the evidence of a HEAD
+    /// request. That is allowed only if the content is still stored, and was once downloaded from the same registry
+    /// address.
     #[error("no upstream with this registry address has delivered the content")]
     NotFetched,
 }

@@ -1,4 +1,4 @@
-//! Values of metadata rows that are not part of the configuration and not shown to clients.
+//! Types of the metadata rows for internal bookkeeping, such as counters, indexes and leases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,9 +29,10 @@ pub struct Counters {
     pub last_claim_rule: u64,
     /// The raft revision at which the configuration last changed.
     pub configuration: Revision,
-    /// When a cache entry is deleted on request, a row in `Table::Purges` records that for a while. This is the
-    /// revision of the latest deletion whose row has been removed. The deleted entry is then unknown, so all downloads
-    /// from before this revision are discarded.
+    /// The revision of the newest row that has expired from `Table::Purges`.
+    ///
+    /// Each row there keeps a running download from restoring a deleted cache entry. An expired row cannot do that any
+    /// more. So every download that began before this revision is discarded, whichever entry it is for.
     pub last_swept_purge: Epoch,
 }
 
@@ -49,14 +50,15 @@ pub struct Purge {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Children(pub Vec<Digest>);
 
-/// A row of `Table::EntryUses`: when a cache entry was last used without being downloaded. A layer, for example, counts
-/// as used when a manifest that refers to it is pulled.
+/// A row of `Table::EntryUses`: when a cache entry was last used indirectly. For example, a pull of a manifest counts
+/// as a use of its layers, even if the client does not download them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EntryUse {
     /// The time of the last recorded use: at most [`crate::limits::LAST_USED_INTERVAL`] before the actual one. Zero if
     /// none was recorded.
     pub at: Timestamp,
-    /// The groups that have used the entry in any way. Several only if its upstream is shared.
+    /// The groups (tenants) that have used the cache entry. There is more than one only if its upstream is shared
+    /// between groups.
     pub groups: BTreeSet<GroupId>,
 }
 
@@ -72,9 +74,8 @@ pub struct Indexed {
 }
 
 impl Indexed {
-    /// The cost of the cache entry in its group's quota of entries. The cost is a fixed amount, plus 1 for each layer
-    /// or manifest that the entry refers to. Each such reference (descriptor) takes a metadata row, even if its content
-    /// is never cached.
+    /// How much of its group's quota the cache entry takes: a fixed amount, plus 1 for each layer or manifest that the
+    /// entry refers to. References count because each takes a metadata row, even if its content is never cached.
     pub fn weight(&self) -> u64 {
         limits::DESCRIPTORS_PER_ENTRY + u64::from(self.descriptors)
     }
@@ -89,8 +90,8 @@ pub struct EntryCount {
     pub entries: u64,
     /// The total number of descriptors in the upstream's cached manifests.
     pub descriptors: u64,
-    /// How much quota the entries take from other groups, if the upstream is shared. For each such group, this is the
-    /// total [weight](Indexed::weight) of the entries that are charged to it.
+    /// For an upstream that is shared between groups (tenants): the quota that its cache entries take from each group
+    /// other than the owner. Each value is a sum of entry [weights](Indexed::weight).
     pub other_groups: BTreeMap<GroupId, u64>,
 }
 
@@ -109,7 +110,8 @@ impl EntryCount {
 pub struct SweepProgress {
     /// The day on which this scan for obsolete rows began.
     pub day: Day,
-    /// The day on which this scan for obsolete rows began, as confirmed by another machine's clock.
+    /// Like `day`, the day on which this scan began, but checked against another machine's clock in case the local one
+    /// is wrong.
     pub confirmed_day: Day,
     /// The id of the table that is being examined; 0 after the last one.
     pub table: u32,
@@ -117,8 +119,8 @@ pub struct SweepProgress {
     pub after: Option<Vec<u8>>,
 }
 
-/// A point in time, as the value of two tables: when a token was last used (`Table::TokenUses`), and when a registry
-/// last delivered a digest (`Table::DigestOrigins`).
+/// A row that holds only a time. In `Table::TokenUses`, it is when a token was last used. In `Table::DigestOrigins`, it
+/// is when a digest was last downloaded from a registry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LastUse {
     pub at: Timestamp,

@@ -62,7 +62,8 @@ impl ChangeFeed {
         {
             window.compacted = oldest.revision;
         }
-        // Sent under the lock, so that a new watcher finds the change either in its backlog or in its receiver.
+        // The change is sent while the lock is held. So a watcher that subscribes at the same time cannot miss it: the
+        // watcher gets it either from the stored history or from the channel.
         let _ = self.sender.send(Ok(WatchEvent::Changed(change)));
     }
 
@@ -80,8 +81,9 @@ impl ChangeFeed {
         let _ = self.sender.send(Ok(WatchEvent::Progress(window.reached)));
     }
 
-    /// Drops all changes up to `revision`, as after the installation of a snapshot. Every running watch delivers what
-    /// was published before, and then ends with [`MetaError::Compacted`].
+    /// Discards the history of changes, so that new watches cannot start before `revision`. This is needed when a raft
+    /// snapshot is installed. Running watches deliver their pending changes, and then end with
+    /// [`MetaError::Compacted`].
     pub fn compact(&self, revision: Revision) {
         let mut window = self.window.lock();
         window.changes.clear();

@@ -45,9 +45,10 @@ impl HalfHour {
     }
 }
 
-/// Builds the label of an account, such as `token:ci`. A CI job chooses its own name, so the label is cut to a maximum
-/// length. Control characters are replaced, because they could act as a terminator in a database key, or control a
-/// terminal.
+/// Builds the label under which an account appears in the statistics, such as `token:ci`.
+///
+/// The name may come from a CI job, so it is not trusted. It is truncated, and its control characters are replaced,
+/// because they could corrupt a database key or a terminal's output.
 pub fn account_label(kind: &str, name: &str) -> String {
     let separator = if name.is_empty() { "" } else { ":" };
     let chars = [kind, separator, name].into_iter().flat_map(str::chars).take(ACCOUNT_NAME_MAX);
@@ -136,12 +137,13 @@ impl HalfHourCounts {
 }
 
 impl Series {
-    /// Whether the series is stored by day, for [`limits::STATISTICS_KEPT_DAYS`].
+    /// Whether this kind of statistic is stored as daily sums. Those are kept for [`limits::STATISTICS_KEPT_DAYS`].
     pub fn has_days(self) -> bool {
         matches!(self, Self::Totals | Self::Images | Self::RefusedImages)
     }
 
-    /// Whether the series is stored by half hour, for [`limits::HALF_HOURS_KEPT_DAYS`].
+    /// Whether this kind of statistic is stored as half-hourly sums. Those are kept for
+    /// [`limits::HALF_HOURS_KEPT_DAYS`].
     pub fn has_half_hours(self) -> bool {
         !matches!(self, Self::Images | Self::RefusedImages)
     }
@@ -154,7 +156,7 @@ impl StatisticsRow {
 }
 
 impl StatisticsQuery {
-    /// A query for one sum of a series, over all groups. `to` is exclusive.
+    /// A query for the grand total of one kind of statistic (`series`) in the time range `from..to`, over all groups.
     pub fn total(series: Series, from: Timestamp, to: Timestamp) -> Self {
         Self { series: series.into(), from: from.0, to: to.0, limit: limits::STATISTICS_SUMS_MAX, ..Self::default() }
     }

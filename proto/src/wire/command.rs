@@ -87,7 +87,8 @@ variant_by_variant! {
         [Command::EvictObjects(eviction)] = EvictObjects(eviction),
     }
     to {
-        // The quota and its flag are encoded as fields of `Proposal`, so only the inner command is encoded here.
+        // `Within` wraps another command. Its other fields are encoded in the enclosing `Proposal` message, so only the
+        // wrapped command is encoded here.
         Command::Within { command, .. } => WireField::to_wire(&**command),
     }
     from {}

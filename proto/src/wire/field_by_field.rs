@@ -1,4 +1,4 @@
-//! The protobuf conversions of the structs that mirror their message: same name, same fields.
+//! Protobuf conversions for structs that have the same name and the same fields as their protobuf message.
 
 use super::codec::{DecodeError, Record};
 use super::field_types::WireField;
@@ -51,7 +51,8 @@ used_directly! {
     WarmUp
 }
 
-/// Converts a duration that is stored in seconds. All others are stored in milliseconds.
+/// Encodes a duration as seconds, for fields that are marked `in seconds` below. By default, durations are encoded as
+/// milliseconds.
 mod seconds {
     use std::time::Duration;
 
@@ -67,7 +68,7 @@ mod seconds {
 }
 
 field_by_field! {
-    // The configuration.
+    // Types of the configuration: groups, registries, upstreams, tokens and rules.
     Configuration {
         revision, groups, registries, upstreams, links, tokens, signing_keys, cleanup_policies, identity_providers,
         claim_rules, gitlab, prefixes
@@ -100,7 +101,7 @@ field_by_field! {
     GitLabInstance { url, rules, admission, updated_at }
     ProjectRule { project, group, role }
 
-    // Cache entries.
+    // Types that describe cached tags, manifests and blobs, and the queries for them.
     EntryRef { upstream, repository, reference }
     CachedEntry { entry, kind, digest, checked_at, created_at, updated_at, upstream_etag, content, usage }
     EntryUse { at, groups }
@@ -125,7 +126,7 @@ field_by_field! {
     EntryQuery { upstream, search, page, per_page, reserved, repository }
     EntryPage { entries, has_next, total, is_cut }
 
-    // Stored objects.
+    // Types that track the objects in the blob store, and their eviction.
     StoredObject { size, kind, last_used, protected_position, group, is_unread }
     RetiredObject { size, retired_at }
     StoreUsage { live_objects, live_bytes, retired_objects, retired_bytes, evicted_until }
@@ -135,7 +136,7 @@ field_by_field! {
     ObjectsQuery { region, after, with_last_use }
     ObjectsPage { objects, next }
 
-    // Cleanups.
+    // Types for the scheduled removal of unused content and obsolete rows.
     CleanupPolicy { group, settings, next_run_at, last_run, created_at, updated_at }
     CleanupRun { at, unused_since, deleted_objects, deleted_bytes }
     SweepProgress { day, table, after, confirmed_day }

@@ -52,8 +52,8 @@ pub(crate) trait WireField<Wire>: Sized {
     fn from_wire(wire: Wire, message: &'static str, field: &'static str) -> Result<Self, DecodeError>;
 }
 
-/// Implements [`WireField`]. A row is `domain types => wire type: to_wire, from_wire;`. `from_wire` returns `None` for
-/// an invalid value.
+/// Implements [`WireField`] from a table. Each row has the form `RustType, … => WireType: encode, decode;`, where
+/// `encode` and `decode` are closures. `decode` returns `None` for an invalid value.
 macro_rules! wire_fields {
     ($($($domain:ty),+ => $wire:ty: $to:expr, $from:expr;)*) => {$($(
         impl WireField<$wire> for $domain {
@@ -116,7 +116,8 @@ wire_fields! {
         |weights| weights.iter().map(|(group, weight)| pb::GroupEntries { group: group.0, weight: *weight }).collect(),
         |weights| Some(weights.into_iter().map(|m| (GroupId(m.group), m.weight)).collect());
 
-    // Messages without a domain type of their own.
+    // The following protobuf messages have no matching Rust struct, and map to a tuple, a wrapper or another existing
+    // type.
     Box<TagEntry> => Option<pb::TagEntry>: |row| Some(row.to_message()), |m| valid(m).map(Box::new);
     RegistryRules => pb::RegistryRules: |rules| pb::RegistryRules { rules: rules.to_wire() }, |m| valid(m.rules);
     Option<Description> => pb::NewDescription: |new| pb::NewDescription { text: new.to_wire() }, |m| valid(m.text);
@@ -216,7 +217,8 @@ macro_rules! empty_if_absent {
 
 empty_if_absent!(Digest => Vec<u8>, Prefix => String, u128 => Vec<u8>);
 
-/// Implements [`WireField`] for records whose message must be present.
+/// Implements [`WireField`] for types that are nested in another message as a required field. Decoding fails if the
+/// field is absent.
 macro_rules! required_messages {
     ($($domain:ident),*) => {
         $(required_field!($domain => pb::$domain);)*

@@ -1,8 +1,9 @@
-//! Macros that generate both directions of a conversion from one table.
+//! Macros that generate protobuf encoding and decoding from one table.
 //!
-//! The tokens in square brackets are a pattern when encoding and an expression when decoding. They name their values as
-//! the message names its fields, and `WireField` converts each of them. A field or a variant that is missing in a table
-//! does not compile.
+//! In a row such as `[Children(digests)] = Children { digests }`, the left side is the Rust value, and the right side
+//! is the protobuf message. The left side is used as a pattern when encoding, and as an expression when decoding. Its
+//! variables are named after the message's fields, and `WireField` converts each of them. A table that omits a field or
+//! a variant does not compile.
 
 /// Implements `Record` for structs that mirror their protobuf message, but use stricter field types such as ids, times
 /// and validated names. Each row of the input is `Name { fields }`.
@@ -12,8 +13,11 @@ macro_rules! field_by_field {
     };
 }
 
-/// Implements `Record` for structs whose names or nesting differ from those of their message. A row is
-/// `[struct] = Message { fields },`. With `field in unit`, the module `unit` converts the field instead of `WireField`.
+/// Implements `Record` (the protobuf conversion) for structs whose field names or nesting differ from those of their
+/// message. Each row has the form `[StructPattern] = Message { fields },`.
+///
+/// Fields are converted by `WireField`. A field that is written as `delay in seconds` is converted by the module
+/// `seconds` instead.
 macro_rules! reshaped {
     ($([$name:ident $shape:tt] = $message:ident { $($field:ident $(in $unit:ident)?),* },)*) => {$(
         impl Record for $name {
@@ -32,7 +36,8 @@ macro_rules! reshaped {
     )*};
 }
 
-/// The function that converts a field: that of the module `unit` if there is one, otherwise that of `WireField`.
+/// Expands to the path of a field's conversion function. `converter!(to_wire)` gives `WireField::to_wire`, and
+/// `converter!(to_wire seconds)` gives `seconds::to_wire`.
 macro_rules! converter {
     ($function:ident) => {
         WireField::$function
@@ -98,15 +103,16 @@ macro_rules! variant_by_variant {
     };
 }
 
-/// Expands to the protobuf message of a `oneof` case, as a pattern or an expression. The message has the name of the
-/// case, unless another name is given before it.
+/// Expands to the protobuf message of a `oneof` case, as a pattern or an expression. The first identifier is used:
+/// `Case { … }` gives `pb::Case { … }`, and `Message Case { … }` gives `pb::Message { … }`.
 macro_rules! message_of_case {
     ($message:ident $($case:ident)? { $($fields:tt)* }) => {
         pb::$message { $($fields)* }
     };
 }
 
-/// Implements `WireField` for a message or a `oneof` that must be present. In protobuf, both may always be absent.
+/// Implements `WireField` for a required field whose type is a message or a `oneof`. prost generates an `Option` for
+/// such a field, and decoding fails if it is `None`.
 macro_rules! required_field {
     ($domain:ty => $wire:ty) => {
         impl WireField<Option<$wire>> for $domain {

@@ -7,15 +7,16 @@ use crate::metadata::refusal::Refusal;
 use crate::pb::meta::v1 as pb;
 use crate::pb::meta::v1::outcome::Outcome as Pb;
 
-/// Expands to the protobuf enum value for a `Refusal` variant, as a pattern or an expression. The value has the name of
-/// the variant, unless another name is given before it.
+/// Expands to the protobuf enum value for a `Refusal` variant. The first identifier is used: both `kind!(A)` and
+/// `kind!(A B)` give `pb::refusal::Kind::A`. So a caller can put an optional override before the variant's name.
 macro_rules! kind {
     ($kind:ident $($refusal:ident)?) => {
         pb::refusal::Kind::$kind
     };
 }
 
-/// Implements [`Record`] for [`Refusal`]. A row is a variant, followed by `as Kind` if its kind has another name.
+/// Implements [`Record`] for [`Refusal`] from a list of its variants. Write `Variant as Name` if the protobuf enum
+/// value has a different name than the variant.
 macro_rules! refusals {
     ($($refusal:ident $(($subject:ident))? $(as $kind:ident)?,)*) => {
         impl Record for Refusal {

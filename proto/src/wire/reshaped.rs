@@ -16,7 +16,7 @@ use crate::pb::meta::v1 as pb;
 use crate::records::story::Step;
 
 reshaped! {
-    // The configuration.
+    // Types of the configuration, such as the settings of upstreams and cleanup policies.
     [UpstreamSettings {
         url, name, description, credentials, token_host, on_not_found, on_error, rules, owns, ca, stands_for, hardened,
         host_only, counterparts,
@@ -37,7 +37,7 @@ reshaped! {
         group, enabled, keep: keep_days, cadence: cadence_days, notify_on_success, notify_on_failure
     }] = UpdateCleanupPolicy { group, enabled, keep_days, cadence_days, notify_on_success, notify_on_failure },
 
-    // Cache entries.
+    // Types that describe cached tags, manifests and blobs, and their downloads.
     [TagKey { registry, repository, tag }] = TagQuery { registry, repository, tag },
     [Children(digests)] = Children { digests },
     [EntryCounts(upstreams)] = EntryCounts { upstreams },
@@ -52,7 +52,7 @@ reshaped! {
     [AccessByHead { entry, upstream_epoch, began, region, media_type, kind, group }] =
         RecordAccess { entry, upstream_epoch, began, region, media_type, kind, group },
 
-    // Stored objects.
+    // Types that track the objects in the blob store.
     [BlobLocation { key: ObjectKey { digest, token }, size, stored_at }] =
         BlobLocation { digest, token, size, stored_at },
     [SizedObject { object: ObjectKey { digest, token }, size }] = Object { digest, token, size },

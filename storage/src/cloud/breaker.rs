@@ -95,8 +95,8 @@ impl Breaker {
         }
     }
 
-    /// Records a request that timed out. This opens the breaker, unless another request was answered since this one was
-    /// sent.
+    /// Records a request that timed out, and opens the circuit breaker. The breaker stays closed if the bucket has
+    /// answered any other request since `sent_at`.
     pub(super) fn timed_out(self: &Arc<Self>, sent_at: Instant, cause: String) {
         let mut state = self.state.lock();
         state.has_failed = true;
@@ -110,8 +110,8 @@ impl Breaker {
         let mut state = self.state.lock();
         state.has_failed = true;
         if state.stalled_at.replace(Instant::now()).is_some_and(|at| at.elapsed() < STALLS_WITHIN) {
-            // The first probe is delayed, because it is a HEAD request and may succeed although response bodies still
-            // stall.
+            // The breaker waits before it probes the bucket. A probe is a HEAD request, so it could succeed at once and
+            // close the breaker while response bodies still stall.
             self.open(state, cause, limits::BUCKET_RETRY_PAUSE);
         }
     }

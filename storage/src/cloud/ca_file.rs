@@ -86,8 +86,9 @@ impl ReloadingClient {
     fn client(&self) -> object_store::Result<HttpClient> {
         let pem = self.file.pem();
         let mut current = self.current.lock();
-        // The contents are compared by pointer, because a file may have hundreds of certificates. `current` keeps the
-        // old content allocated, so new content cannot get the same address.
+        // The client is rebuilt if the CA file has changed. Comparing pointers is cheaper than comparing hundreds of
+        // certificates. It is reliable because `current` keeps the old buffer alive, so a new buffer has another
+        // address.
         if current.0.as_ptr() != pem.as_ptr() {
             *current = (pem.clone(), trusting(Some(&pem), &self.options)?);
         }

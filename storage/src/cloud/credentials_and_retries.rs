@@ -26,8 +26,8 @@ use crate::object::plain_cause;
 
 /// Most retries of a request that failed in transit or with a 5xx status.
 const STORE_RETRIES_MAX: usize = 3;
-/// No retry begins later than this after the first attempt. So a request that timed out is not repeated: the content can be
-/// fetched from an upstream instead.
+/// A failed request is retried only within this time after its first attempt. The window is shorter than the read
+/// timeout, so a request that timed out is never retried. The pull gets the content from the upstream instead.
 const STORE_RETRY_WINDOW: Duration = READ_TIMEOUT.saturating_sub(Duration::from_secs(1));
 /// The requests of a multipart upload are retried for at most this long after their first attempt. The window is long,
 /// because one failed part fails the whole upload.
@@ -147,15 +147,16 @@ fn s3(settings: &S3, cloud: &Cloud, connection: Connection<'_>) -> Result<Amazon
     if let Some(region) = region {
         builder = builder.with_region(region);
     }
-    // A custom endpoint does not contain the bucket's name, so it defaults to path-style requests. That also applies to
-    // an endpoint from the environment.
+    // With a custom endpoint, the bucket is named in the URL's path by default, and not in the host name. The endpoint
+    // may come from the settings or from an environment variable.
     let endpoint_keys = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint];
     let has_endpoint = endpoint.is_some() || endpoint_keys.iter().any(|key| builder.get_config_value(key).is_some());
     let path_style = path_style.unwrap_or(has_endpoint);
     builder = builder.with_virtual_hosted_style_request(!path_style);
     if let Some(endpoint) = endpoint {
         let endpoint = if path_style { endpoint.to_owned() } else { with_bucket(endpoint, bucket) };
-        // The setting `S3Endpoint` takes precedence over every endpoint from an environment variable.
+        // `object_store` has two keys for the endpoint. `S3Endpoint` takes precedence, so setting it overrides any
+        // endpoint from the environment.
         builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, endpoint);
     }
     builder.build().map_err(|error| ClientError::Settings(plain_cause(&error)))

@@ -5,9 +5,10 @@ use object_store::{ClientConfigKey, ClientOptions};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use roadstead_https::{Certificates, HttpVersion, PemError, client_builder};
 
-/// A client builder that trusts the authorities in `pem` besides those of the system. Of `options`, it applies the
-/// connect timeout and whether plain HTTP is allowed. `object_store` changes these two for requests to the metadata
-/// service of a cloud instance.
+/// Returns a client builder that trusts the certificate authorities in `pem` besides those of the system.
+///
+/// Only two of the `options` are applied: the connect timeout, and whether plain HTTP is allowed. They are needed
+/// because `object_store` sets its own values for them when it calls a cloud's instance metadata service.
 pub(super) fn builder(pem: Option<&[u8]>, options: &ClientOptions) -> Result<reqwest::ClientBuilder, PemError> {
     let authorities = pem.map(Certificates::from_pem).transpose()?;
     let option = |key| options.get_config_value(&key).unwrap_or_default();

@@ -29,11 +29,12 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 const WRITE_SPEED_MIN: u64 = 256 * 1024;
 /// How long listings, deletions and the completion of an upload may take. No pull waits for them.
 pub(super) const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(30);
-/// The request that completes a multipart upload lists all parts, and the store may copy them all before it responds.
-/// So its time limit grows with the list: by one second per this many bytes (about ten parts).
+/// The request that completes a multipart upload gets one more second for each this many bytes of its body. The body
+/// lists the parts, about ten per KiB, and the store may copy every part before it responds.
 const PART_LIST_BYTES_PER_SECOND: u64 = 1024;
 
-/// A response body times out unless this many bytes arrive within the time limit. For reads that is 3 KiB/s.
+/// A response body must deliver this many bytes in each timeout period, or it counts as stalled. With the read timeout
+/// of 5 s, that is a minimum speed of 3 KiB/s.
 const PROGRESS_MIN: usize = 16 * 1024;
 
 /// How long the store may send nothing, before or within its response to `request`.
@@ -70,7 +71,8 @@ impl HttpConnector for Limited<Arc<dyn HttpConnector>> {
 impl HttpService for Limited<HttpClient> {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         if let Some(refusal) = self.breaker.as_ref().and_then(|breaker| breaker.refusal()) {
-            // The error kind is `Unknown`, because `object_store` does not retry such errors.
+            // The circuit breaker is open, so the request must fail without retries. `object_store` does not retry
+            // errors of the kind `Unknown`.
             return Err(HttpError::new_boxed(HttpErrorKind::Unknown, refusal.into()));
         }
         let limit = time_limit(&request);
@@ -110,7 +112,7 @@ struct LimitedBody {
     limit: Duration,
     /// The timer of the time limit. It runs only while the reader waits for data.
     silence: Option<Pin<Box<Sleep>>>,
-    /// The bytes received since the time limit was last reset, and (`left`) how much of the limit remains.
+    /// The number of bytes received since the timeout was last reset.
     received: usize,
     left: Duration,
     breaker: Option<Arc<Breaker>>,
@@ -126,8 +128,8 @@ impl Body for LimitedBody {
                 self.left = silence.deadline().saturating_duration_since(Instant::now());
             }
             self.received += frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()).map_or(0, Bytes::len);
-            // The limit is also reset if it expired while data was ready: then the reader was busy, and the store was
-            // not slow.
+            // The timeout restarts after enough bytes. It also restarts if it has run out but data was ready, because
+            // the delay was then caused by a busy reader and not by the store.
             if self.received >= PROGRESS_MIN || self.left.is_zero() {
                 self.received = 0;
                 self.left = self.limit;

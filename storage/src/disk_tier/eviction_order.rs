@@ -1,9 +1,8 @@
-//! The index of the disk tier (the local cache of a bucket), and its eviction policy: 2Q (Johnson and Shasha, 1994), by
-//! bytes.
+//! The index of the local disk cache, and its eviction policy: 2Q (Johnson and Shasha, 1994), weighted by bytes.
 //!
-//! Objects that were used only once share a fifth of the space, plus whatever the reused objects leave free. So one
-//! pass over a huge image evicts little. Uses are remembered after an eviction, so that an object counts as reused at
-//! its second use.
+//! Up to 80 % of the space is reserved for objects that were used more than once. Objects that were used only once get
+//! the rest, so a single pull of a huge image evicts little. The first use of an object is remembered even after its
+//! eviction, so that a second use still promotes it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -69,14 +68,15 @@ impl Index {
         self.uses.peek(object) == Some(&true) || self.entries.get(object).is_some_and(|entry| entry.is_reused)
     }
 
-    /// Adds a file that an earlier process has cached. Its uses are unknown, so it counts as reused. Otherwise the
-    /// first huge image after a restart would evict it.
+    /// Adds a cached file that was found on the disk at start-up. Its history is unknown, so it is treated as
+    /// repeatedly used. As a file with only one use, it would be evicted by the first pull of a huge image.
     pub(super) fn add_found(&mut self, object: ObjectKey, chunks: BTreeSet<u64>, bytes: u64) {
         self.uses.insert(object, true);
         self.add(object, chunks, bytes);
     }
 
-    /// Adds chunks to an object, and moves it to the end of its queue.
+    /// Records that `chunks` of an object, with `bytes` in total, are now cached. The object moves to the back of its
+    /// eviction queue.
     pub(super) fn add(&mut self, object: ObjectKey, chunks: impl IntoIterator<Item = u64>, bytes: u64) {
         let is_reused = self.is_reused(&object);
         self.last_position += 1;
@@ -107,8 +107,9 @@ impl Index {
         self.entries.get_mut(object).is_some_and(|entry| !std::mem::take(&mut entry.chunks).is_empty())
     }
 
-    /// Whether the cached file of an object may grow by `bytes`. One object may fill only the share of its class (used
-    /// once, or used repeatedly), so that it cannot evict all others.
+    /// Whether the cached file of an object may grow by `bytes`. The cache is divided between objects that were used
+    /// once and objects that were used repeatedly. No object may outgrow its part, so that it cannot evict the whole
+    /// cache.
     pub(super) fn admits(&self, object: &ObjectKey, bytes: u64, limit: u64) -> bool {
         let of_reused = limit / 100 * REUSED_PERCENT;
         let most = if self.is_reused(object) { of_reused } else { limit - of_reused.min(self.reused.bytes) };

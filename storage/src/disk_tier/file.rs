@@ -1,9 +1,8 @@
-//! The format of a file in the local disk cache: the object's bytes, with holes for missing chunks, and then a tag (a
-//! checksum) for each block.
+//! The format of a file in the local disk cache. The object's bytes come first, with holes for missing chunks. One
+//! checksum ("tag") for each block follows. So a downloaded file becomes a cache file just by appending the tags.
 //!
-//! A tag is a keyed hash of the block, the digest of the object and the position. So one check detects a torn write, a
-//! flipped bit and a swapped file. The bytes begin at offset 0, so that the file of a download only needs its tags
-//! appended.
+//! A tag is a keyed hash of the block's bytes, its position and the object's digest. So it detects a torn write, a
+//! flipped bit and a swapped file alike.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -70,7 +69,8 @@ impl BlockTags {
         file.write_all_at(&self.tags, tag_offset(size, self.start))
     }
 
-    /// Reads one block into each of the empty `blocks`, and verifies them.
+    /// Reads consecutive blocks of the cached file, one into each of the empty buffers in `blocks`. Fails if they do
+    /// not match the checksums in the file.
     pub(super) fn read(mut self, mut file: &File, size: u64, blocks: &mut [Vec<u8>]) -> io::Result<()> {
         let end = size.min(self.start + blocks.len() as u64 * BLOCK_BYTES);
         let mut stored = vec![0; blocks.len() * TAG_BYTES as usize];

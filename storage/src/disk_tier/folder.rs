@@ -103,8 +103,8 @@ impl Folder {
         let pool = Arc::clone(&self.pool);
         let verified = Arc::clone(&self.verified);
         let offsets = range.step_by(BLOCK_BYTES as usize);
-        // The buffers are allocated here and not on the blocking thread, because allocators keep freed memory for each
-        // thread.
+        // The buffers are allocated here and not on the blocking thread. Allocators keep freed memory in per-thread
+        // caches, so allocating on many blocking threads would waste memory.
         let mut blocks: Vec<_> = offsets.clone().map(|at| pool.take(BLOCK_BYTES.min(size - at) as usize)).collect();
         move || {
             let file = open(&path, OFlags::RDONLY)?;

@@ -1,8 +1,8 @@
-//! Copies of a bucket's objects on the disk of this gateway.
+//! A cache of a bucket's objects on the local disk of this gateway.
 //!
-//! The tier is disposable: none of its errors reaches a reader, who gets the bytes from the bucket instead. So nothing
-//! is synced, and [each file](mod@file) contains the hashes that verify it. One task writes the files, and no reader
-//! waits for it.
+//! If the disk fails or a file is damaged, the reader gets the bytes from the bucket and sees no error. So files are
+//! never fsynced; instead, [each file](mod@file) contains checksums that reveal damage. A single background task writes
+//! the files, and readers do not wait for it.
 
 mod eviction_order;
 mod file;
@@ -107,7 +107,8 @@ impl DiskTier {
         Arc::clone(&self.folder.verified)
     }
 
-    /// Counts a hit of the disk cache. It is meant for reads that bypass this type and use a cached file directly.
+    /// Counts a hit in the metrics of the disk cache. Callers use this when they read a cached file directly, without
+    /// `DiskTier`.
     pub(crate) fn count_hit(&self) {
         self.folder.metrics.count(DiskEvent::Hit);
     }
@@ -182,8 +183,8 @@ impl DiskTier {
                 Some(blocks)
             }
             Err(error) => {
-                // The damage is reported only if the object was still in the index. Otherwise it was evicted meanwhile,
-                // or another reader has reported it.
+                // The failed read is reported as damage only if the cache's index still listed the object. If it did
+                // not, the file was just evicted, or another reader has already reported the damage.
                 if self.remove(object) {
                     self.folder.metrics.count(DiskEvent::Damaged);
                     tracing::warn!(%object, %error, "a file of the disk tier cannot be used: the object is read from the bucket");
@@ -227,8 +228,8 @@ impl DiskTier {
         }
     }
 
-    /// Returns a hasher for a download. The download must feed it all its bytes, so that `keep_file` can later add the
-    /// downloaded file to the disk cache.
+    /// Returns a hasher that computes the block checksums of a cached file. Pass all bytes of a download through it,
+    /// and then give it to `keep_file` together with the downloaded file.
     pub fn tags_for(&self, digest: Digest) -> BlockTags {
         self.folder.tags(digest, 0)
     }

@@ -1,9 +1,8 @@
-//! Decides which chunks enter the memory tier.
+//! Decides which 4 MiB chunks of blobs enter the in-memory cache.
 //!
-//! Only reads add chunks, never a put, so that content that is pulled once evicts nothing. While there is free space,
-//! every chunk that is read enters. After that, moka admits a chunk only if it is requested more often than the one
-//! that it would evict (TinyLFU). A chunk that is not admitted is held by its reader, if the budget `reader_chunks`
-//! allows it.
+//! Only reads add chunks. Writes do not, so that content that is pulled once evicts nothing. When the cache (moka) is
+//! full, it admits a chunk only if that chunk is requested more often than the one it would evict (TinyLFU). A reader
+//! keeps a rejected chunk for itself, if the memory budget `reader_chunks` has room.
 
 use std::sync::{Arc, Weak};
 
@@ -14,11 +13,11 @@ use super::loader::{LoadedObject, Loader};
 use crate::memory_use::caches::Chunk;
 use crate::memory_use::read_budget::ReadBudgetShare;
 
-/// Where a reader's current 4 MiB chunk of a blob is kept. The reader holds the chunk itself only if the readers'
-/// memory budget allows that.
+/// Where the 4 MiB chunk that a reader is currently reading is kept: in the shared cache, in the reader's own memory,
+/// or nowhere.
 #[derive(Debug)]
 pub(super) enum ChunkState {
-    /// No chunk is loaded, or it could not be held.
+    /// The reader has no chunk: none was loaded yet, or there was no memory to keep it.
     None,
     /// The shared in-memory cache holds the chunk, or has evicted it since.
     Memory(Weak<Chunk>),
@@ -32,8 +31,8 @@ pub(super) enum ChunkState {
 /// stalled reader does not keep the memory.
 pub(super) type ExpiringChunk = Mutex<Option<(Arc<Chunk>, ReadBudgetShare)>>;
 
-/// Decides what keeps a loaded chunk in memory: the shared cache if it has accepted the chunk, otherwise the reader if
-/// the readers' memory budget allows it.
+/// Decides where a chunk is kept after it was loaded. If the shared cache has accepted the chunk, it stays there.
+/// Otherwise the reader keeps it, provided that the memory budget of readers has room.
 pub(super) fn choose_holder(
     loader: &Loader,
     blob: LoadedObject,
@@ -44,8 +43,8 @@ pub(super) fn choose_holder(
     if loader.memory.contains(&blob.chunk_key(index)) {
         return ChunkState::Memory(Arc::downgrade(chunk));
     }
-    // `held` is `None` if the reader reserved no memory, because the shared cache had space before the load. Other
-    // chunks have taken that space since, so the reader tries to get memory of its own now.
+    // The shared cache has rejected the chunk, so the reader needs memory of its own to keep it. It has reserved none
+    // (`held` is `None`) if the cache still had space when the load began.
     match held.or_else(|| loader.reader_chunks.try_take(CHUNK_BYTES)) {
         Some(share) => ChunkState::Held(Arc::clone(chunk), share),
         None => ChunkState::None,

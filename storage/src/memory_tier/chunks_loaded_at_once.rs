@@ -2,16 +2,16 @@
 
 use crate::read_ahead::Sample;
 
-/// The initial number of chunks of one object that are loaded at once. It is high, because most layers would be read
-/// completely before a small number had time to grow.
+/// How many chunks of an object a reader loads concurrently at first. The number adapts later, but it starts high,
+/// because most layers are too small to wait for it to grow.
 const FIRST: usize = 8;
 const MOST: usize = 16;
-/// With up to this many concurrent chunk loads, the next request merely overlaps the previous response. So the
-/// connections do not compete for bandwidth.
+/// Up to this many concurrent chunk loads are assumed not to compete for bandwidth: one waits for its response to begin
+/// while the other transfers data.
 const OVERLAPPING: usize = 2;
 
-/// The number of chunks that one reader loads at once. It grows or shrinks by one after each chunk. So within one round
-/// of concurrent loads, it can double or fall to one.
+/// The number of chunks that one reader loads concurrently, similar to a TCP congestion window. It grows or shrinks by
+/// one after each chunk. So a window of 8 can reach 16 or 1 within 8 chunks.
 #[derive(Debug)]
 pub(super) struct Window {
     size: usize,
@@ -30,8 +30,9 @@ impl Window {
 
     pub(super) fn adapt(&mut self, Sample { took, unread, speed }: Sample) {
         if self.size <= OVERLAPPING {
-            // With so few concurrent loads, this sample shows the speed of a single connection. It replaces the earlier
-            // value, because the store may have become slower, or its first bytes may have been a burst.
+            // With so few concurrent loads, `speed` is the speed of a connection that has the link to itself. The old
+            // value is overwritten even if it was higher: the store may have slowed down, or the old value may come
+            // from an initial burst.
             self.speed_alone = speed;
         }
         let is_reader_slow = unread > took;

@@ -57,11 +57,11 @@ pub(super) struct Loader {
 }
 
 impl Loader {
-    /// Loads a whole chunk, once for all concurrent readers.
+    /// Loads a whole chunk, once for all concurrent readers. Run this in its own task. Otherwise a stalled client would
+    /// stop polling the load, and block the other readers.
     ///
-    /// Must be spawned: the first reader loads for all, so the load must not depend on being polled by that reader's
-    /// client. `begun` is set once the load has its memory. `held` is memory that the reader has reserved for the
-    /// chunk. If there is any, the load uses it instead of the shared budget `loads`.
+    /// The load uses the memory in `held` if the reader has reserved any, and otherwise waits for the shared budget
+    /// `loads`. It sets `begun` once it has the memory.
     pub(super) async fn load_chunk(
         self: Arc<Self>,
         blob: LoadedObject,
@@ -102,7 +102,8 @@ impl Loader {
         Ok(chunk)
     }
 
-    /// Loads the block that contains byte `at`, for one reader. Must be spawned, like [`Loader::load_chunk`].
+    /// Loads the block that contains byte `at`, for one reader. Like [`Loader::load_chunk`], this must run in its own
+    /// task, so that a stalled client cannot suspend the load.
     pub(super) async fn load_block(
         self: Arc<Self>,
         blob: LoadedObject,
@@ -111,7 +112,8 @@ impl Loader {
     ) -> Result<Bytes, StorageError> {
         self.metrics.record_lookup(Lookup::Block);
         let range = blob.block(at);
-        // An object of at most one chunk may have to be read whole to verify it, so memory for all of it is reserved.
+        // A small object (up to 4 MiB) has no stored block checksums, and may have to be read whole to check its
+        // digest. So memory is reserved for the whole object, and not just for the block.
         let read = if blob.size <= CHUNK_BYTES { blob.size } else { range.end - range.start };
         let _share = self.loads.take(read).await;
         begun.store(true, Ordering::Relaxed);

@@ -53,8 +53,8 @@ impl TieredStore {
         meter: &Meter,
     ) -> Self {
         let files = disk.as_ref().map_or(files, |disk| disk.verified_files());
-        // The four memory budgets below get a sixth, a third, a quarter and a quarter of `reader_bytes`. By default,
-        // that is enough to load eight chunks on demand and sixteen ahead of time.
+        // `reader_bytes` is split into four budgets: 1/6 for `loads`, 1/3 for `read_ahead`, and 1/4 for each of the
+        // other two. By default, that allows eight concurrent chunk loads on demand, and sixteen for reading ahead.
         let [loads, read_ahead, reader_chunks, unsent_blocks] =
             [6, 3, 4, 4].map(|part| ReadBudget::new(memory.reader_bytes / part));
         let memory = ChunkMemory::new(memory.memory_bytes);
@@ -78,7 +78,7 @@ impl TieredStore {
         self.loader.disk.as_ref()
     }
 
-    /// Current memory use of reads in bytes: cached, loading, held by readers, and held by consumers.
+    /// The bytes of memory that the chunk cache and all reads in progress currently use.
     pub fn bytes_in_memory(&self) -> u64 {
         let loader = &self.loader;
         loader.memory.used()

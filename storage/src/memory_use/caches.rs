@@ -96,8 +96,11 @@ impl ChunkMemory {
         self.chunks.contains_key(key)
     }
 
-    /// Returns the chunk, or loads it once for all concurrent callers. An error is returned to all of them and not
-    /// cached. Afterwards the size limit holds, and [`ChunkMemory::contains`] shows whether the chunk was admitted.
+    /// Returns the chunk, or loads it once for all concurrent callers. An error is returned to all of them, and is not
+    /// cached.
+    ///
+    /// Pending evictions are applied before this returns. So [`ChunkMemory::contains`] then shows whether the cache has
+    /// kept the chunk.
     pub(crate) async fn get_or_load(
         &self,
         key: ChunkKey,
@@ -140,9 +143,9 @@ pub(crate) struct ChecksumMemory(Cache<ObjectKey, Arc<Checksums>>);
 
 impl ChecksumMemory {
     pub(crate) fn new(capacity: u64) -> Self {
-        // If an object's checksums are not cached, they are loaded again for every chunk that is read. So every entry
-        // must get into the cache: its weight is capped, so that even a huge one fits, and the policy is LRU, which
-        // rejects nothing.
+        // This cache must accept every entry, because uncached checksums are loaded again for every chunk that is read.
+        // So it uses LRU, which rejects nothing. It also counts an entry as at most a quarter of the capacity, so that
+        // even a huge one fits.
         let most = u32::try_from(capacity / 4).unwrap_or(u32::MAX);
         let cache = Cache::builder().max_capacity(capacity).eviction_policy(EvictionPolicy::lru());
         Self(cache.weigher(move |_, sums: &Arc<Checksums>| weight(sums.weight()).min(most)).build())

@@ -24,8 +24,8 @@ use crate::paths;
 
 pub(super) struct Inner {
     pub(super) store: Arc<dyn ObjectStore>,
-    /// Starts multipart uploads by id, so that another process can abort them. `None` if the store removes abandoned
-    /// parts itself.
+    /// The low-level multipart API, which exposes upload ids. With the id, another process can abort an upload after a
+    /// crash. `None` if the store removes abandoned uploads itself.
     pub(super) uploads: Option<Arc<dyn MultipartStore>>,
     /// Signs URLs for clients.
     pub(super) signer: Option<Arc<dyn Signer>>,
@@ -69,8 +69,10 @@ impl Inner {
         }
     }
 
-    /// Converts the error of a request for `key`. "Not found" is believed only if the marker object, which every
-    /// Roadstead store has, still exists. Otherwise the disk was unmounted or the bucket emptied, which is an outage.
+    /// Converts the error of a request for `key`.
+    ///
+    /// After "not found", this also looks for the marker file that every Roadstead store has. If the marker is gone
+    /// too, the disk was unmounted or the bucket emptied, and an outage is reported instead of a missing object.
     pub(super) async fn convert_error(
         &self,
         operation: Operation,
@@ -112,7 +114,7 @@ impl Inner {
 impl fmt::Debug for Inner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Inner")
-            // Only the name of the store, because its `Debug` output may contain credentials.
+            // The store is printed with `Display`, because its `Debug` output may contain credentials.
             .field("store", &format_args!("{}", self.store))
             .field("options", &self.options)
             .finish_non_exhaustive()

@@ -23,14 +23,15 @@ pub(super) fn list(inner: Arc<Inner>, scope: ListingScope) -> ObjectListing {
     let objects = match (scope, &inner.local) {
         (ListingScope::Digest(digest), Some(local)) => of_digest_locally(Arc::clone(&inner), Arc::clone(local), digest),
         (ListingScope::Digest(digest), None) => of_digest(&inner, digest),
-        // Lists only the folders of objects, because the audit log in the same store may have many more names.
+        // Only the blob folders, such as `sha256/`, are listed. Listing the whole store would include the audit log,
+        // which may have far more files.
         (ListingScope::All, _) => {
             let folders = paths::ALGORITHMS.map(|algorithm| inner.store.list(Some(&paths::folder(algorithm).into())));
             parse_all(futures::stream::iter(folders).flatten().boxed())
         }
     };
-    // An emptied or unmounted store also lists nothing. So if no object is found, the store's marker object is checked
-    // at the end. `inner` is kept for that check until the first object is found.
+    // An empty listing could also mean that the disk was unmounted or the bucket emptied. So in that case the store's
+    // marker file is checked. The state keeps `inner` for this check, and drops it at the first object.
     let state = (objects, Some(inner));
     futures::stream::try_unfold(state, |(mut objects, inner)| async move {
         match (objects.try_next().await?, inner) {
@@ -56,8 +57,9 @@ pub(super) fn modified(meta: &ObjectMeta) -> Timestamp {
     Timestamp(u64::try_from(meta.last_modified.timestamp_millis()).unwrap_or(0))
 }
 
-/// Lists the objects of one digest in a bucket. `object_store` cannot list by a prefix of a file name, only a whole
-/// folder or, in order, from an offset. So this starts at the digest, and stops after its last object.
+/// Lists the objects of one digest in a bucket. `object_store` cannot filter by the beginning of a file name, but it
+/// can list a folder in sorted order from a given name. So the listing starts at the digest, and stops at the first
+/// name with another digest.
 fn of_digest(inner: &Inner, digest: Digest) -> ObjectListing {
     let folder = Path::from(paths::folder(digest.algorithm()));
     let offset = folder.clone().join(digest.hex());

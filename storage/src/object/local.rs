@@ -1,10 +1,11 @@
-//! A local directory as object storage: the parts that `LocalFileSystem` does not handle.
+//! Adds what `object_store`'s `LocalFileSystem` lacks for storing blobs in a local directory.
 //!
-//! As of object_store 0.14.2, it writes to `<name>#<n>` beside the target and renames. With `with_fsync(true)` it
-//! syncs the file before and the directory after the rename, and directories that it creates, so an acknowledged put
-//! survives a power loss. It does not sync deletes (garbage collection finds an object whose delete was lost). It does
-//! not remove temporary files of a killed process, nor those of a failed commit, because a failed `complete` has already
-//! forgotten the name. Both are removed here.
+//! As of object_store 0.14.2, `LocalFileSystem` writes an object to a temporary file `<name>#<n>`, and then renames it.
+//! With `with_fsync(true)`, it syncs the file and the directories, so an acknowledged put survives a power loss. It
+//! does not sync deletes, but garbage collection finds an object that reappears.
+//!
+//! `LocalFileSystem` leaves its temporary file behind if the process is killed or the commit fails. This module removes
+//! such files.
 
 use std::any::Any;
 use std::fs::{self, File, TryLockError};
@@ -93,8 +94,10 @@ impl LocalDirectory {
         self.floor.admit(&self.lock, bytes)
     }
 
-    /// Creates the temporary file `<name>#0` for a body of `key`. `LocalFileSystem` numbers its own temporary files
-    /// from 1, so the names do not collide, and a start removes both kinds. Blocks.
+    /// Creates the temporary file `<name>#0` for the content of `key`. Does blocking I/O.
+    ///
+    /// `LocalFileSystem` names its own temporary files `<name>#1` and up. So the names do not collide, and the clean-up
+    /// at start-up recognises both kinds.
     pub(super) fn create_temp_file(
         &self,
         key: ObjectKey,
@@ -117,8 +120,8 @@ impl LocalDirectory {
         let paths = [paths::object_path(&key), paths::checksums_path(&key)].map(|path| self.root.join(path.as_ref()));
         let cleared = offload(move || {
             for path in paths {
-                // Temporary files are numbered from 1, and a key has only one writer at a time. So no file follows the
-                // first missing number.
+                // `LocalFileSystem` numbers temporary files from 1. A key has only one writer at a time, so the numbers
+                // have no gaps, and the loop can stop at the first missing file.
                 for number in 1.. {
                     let mut name = path.clone().into_os_string();
                     name.push(format!("#{number}"));
@@ -136,8 +139,8 @@ impl LocalDirectory {
         }
     }
 
-    /// Returns the file names of one digest. `LocalFileSystem` lists unsorted and with a `stat` per file, so a listing
-    /// by prefix would access every object. This reads only names.
+    /// Returns the paths of all files that belong to `digest`. This reads the directory itself, because a listing by
+    /// `LocalFileSystem` would call `stat` on every file in it.
     pub(super) async fn names_of(self: &Arc<Self>, digest: Digest) -> io::Result<Vec<object_store::path::Path>> {
         let this = Arc::clone(self);
         let paths = offload(move || {
@@ -150,8 +153,8 @@ impl LocalDirectory {
     }
 }
 
-/// Creates the folders before the first put, so that no put creates one on an async thread. Syncs every directory that
-/// gained an entry: a power loss that removes a folder would also remove its objects.
+/// Creates the store's folders in advance, so that a put never blocks an async thread to create one. Their parent
+/// directories are synced, because a power loss could otherwise remove a new folder with all its objects.
 fn create(root: &Path) -> io::Result<()> {
     let missing = root.ancestors().take_while(|dir| !dir.exists()).count();
     for algorithm in paths::ALGORITHMS {

@@ -40,7 +40,8 @@ const RECORD_MAX_BYTES: u64 = 16 * 1024;
 /// Most concurrent aborts of unfinished uploads.
 const CONCURRENT_ABORTS_MAX: usize = 8;
 
-/// Begins the upload of an object. Its parts are removed if the upload is aborted, or if this process is killed.
+/// Begins the multipart upload of an object. If the store would keep the parts after a crash, the upload's id is
+/// recorded, so that any gateway can abort the upload later.
 pub(super) async fn begin(inner: &Inner, key: &ObjectKey) -> Result<Box<dyn MultipartUpload>> {
     let path = paths::object_path(key);
     let Some(uploads) = &inner.uploads else { return inner.store.put_multipart(&path).await };

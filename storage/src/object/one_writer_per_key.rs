@@ -1,7 +1,7 @@
-//! Allows one writer per key in this process.
+//! Allows only one writer for each object key in this process.
 //!
-//! The clean-up of a dropped put runs in the background. It would remove the new object if the caller wrote the same
-//! key again at once. So the key stays locked until the clean-up is done.
+//! When a put is cancelled, a background task deletes what it has written. If the caller wrote the same key again at
+//! once, that task could delete the new object. So the key stays locked until the task is done.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 
 #[derive(Debug, Default)]
 pub(super) struct Writers {
-    /// Locked for single operations, never across an await.
+    /// The keys that currently have a writer. The mutex is never held across an await.
     locked: Mutex<HashSet<ObjectKey>>,
     released: Notify,
 }
@@ -29,7 +29,8 @@ impl Writers {
     pub(super) async fn lock(self: &Arc<Self>, key: ObjectKey) -> KeyGuard {
         loop {
             let mut released = std::pin::pin!(self.released.notified());
-            // Subscribed before the check, so that a release in between is not missed.
+            // The waiter is registered before the key is checked. So it is woken even if the key is released between
+            // the check and the await.
             released.as_mut().enable();
             if self.locked.lock().insert(key) {
                 return KeyGuard { writers: Arc::clone(self), key };

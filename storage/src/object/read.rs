@@ -1,11 +1,11 @@
-//! The implementation of `get`: reads whole blocks from the store, verifies them, and trims them to the range.
+//! The implementation of `get`: reads whole blocks from the store, verifies them, and trims them to the requested
+//! range.
 //!
-//! An object of at most one chunk is read whole and verified against its own digest. Of a larger one, the blocks that
-//! contain the range are read, and each is verified against its checksum before it is returned.
+//! For a large object, only the blocks in the range are read. Each is verified against its stored checksum before it is
+//! returned.
 //!
-//! Reading a small object in parts would read and hash the whole object for every part. So its checksums are kept in
-//! memory once it has been verified against its digest, and further parts are verified by block like those of a large
-//! object.
+//! A small object (up to 4 MiB) has no stored checksums, so it is read whole and verified against its digest. That read
+//! also computes block checksums and keeps them in memory, so that later range reads need not read the whole object.
 
 use std::collections::VecDeque;
 use std::ops::Range;

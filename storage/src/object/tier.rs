@@ -34,8 +34,8 @@ use crate::temp_file::TempFile;
 #[derive(Clone)]
 pub(crate) struct Bucket {
     pub(crate) objects: Arc<dyn ObjectStore>,
-    /// Starts multipart uploads by id, so that another process can abort them. `None` for Azure, which removes
-    /// abandoned parts after a week.
+    /// The low-level multipart API, which exposes upload ids. With the id, another process can abort an upload after a
+    /// crash. `None` for Azure, which removes abandoned uploads after a week.
     pub(crate) uploads: Option<Arc<dyn MultipartStore>>,
     /// Signs URLs for the public endpoint.
     pub(crate) signer: Arc<dyn Signer>,
@@ -97,11 +97,10 @@ impl ObjectTier {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Opens a store for reading. Sends no request before the first read, so the store may be unreachable now. As in a
-    /// writable store, an object is reported as missing only if the store's marker object exists.
+    /// Opens a store read-only. No request is sent yet, so this succeeds even if the store is unreachable.
     ///
-    /// A large object without valid checksums counts as damaged: verifying it as a whole would delay the read for too
-    /// long.
+    /// In this mode, a large object without valid block checksums is reported as damaged. Verifying the whole object
+    /// against its digest instead would delay the read for too long.
     pub fn for_reading(store: Arc<dyn ObjectStore>, keys: &ChecksumKeys, options: Options) -> Self {
         let inner = Inner::new(store, None, None, None, keys.clone(), options);
         Self { inner: Arc::new(Inner { is_read_only: true, ..inner }) }

@@ -4,7 +4,7 @@ use roadstead_proto::limits::BLOB_MAX_BYTES;
 
 use crate::part_sizes::BUCKET_PART_BYTES;
 
-/// Settings for uploads to a directory or a bucket, and its limits on memory and size.
+/// The upload settings and the memory and size limits of a store (a directory or a bucket).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
     /// Size of the smallest parts of a multipart upload, in bytes. Large bodies have [larger ones](crate::part_sizes).
@@ -22,8 +22,8 @@ pub struct Options {
 }
 
 impl Options {
-    /// Options for a local directory. Its writes are serialised, so a second concurrent part would only use memory, and
-    /// a part may be as small as one efficient write.
+    /// Options for a local directory. The parts of a file are written one after another, so only one is in flight.
+    /// Parts are small, because 1 MiB is already enough for an efficient disk write.
     pub fn local(upload_bytes: u64, checksum_bytes: u64) -> Self {
         Self {
             part_bytes: 1 << 20,
@@ -44,8 +44,8 @@ impl Options {
         (self.upload_bytes / (self.part_bytes as u64).max(1)).clamp(1, 1 << 20) as u32
     }
 
-    /// How many permits of the upload memory budget a part of `bytes` takes. It is at most half of all, so that other
-    /// uploads continue while this one stalls.
+    /// How many permits of the upload memory semaphore a part of `bytes` needs. The result is capped at half of all
+    /// permits, so that one stalled upload cannot block all others.
     pub(super) fn permits_for(&self, bytes: usize) -> u32 {
         bytes.div_ceil(self.part_bytes).min(self.upload_permits().div_ceil(2) as usize) as u32
     }

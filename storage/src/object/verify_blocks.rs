@@ -176,8 +176,8 @@ impl Blocks {
                 let file = Arc::clone(file);
                 let pool = Arc::clone(&self.pool);
                 let from = self.read;
-                // The buffers are allocated here and not on the blocking thread: allocators keep freed memory for each
-                // thread, and hundreds of threads read files.
+                // The buffers are allocated here and not on the blocking thread. Allocators keep freed memory in
+                // per-thread caches, so allocating on hundreds of blocking threads would waste memory.
                 let lengths = (0..requested).step_by(BLOCK_BYTES as usize).map(|at| (requested - at).min(BLOCK_BYTES));
                 let buffers = lengths.map(|len| (len, pool.take(len as usize))).collect();
                 let read = offload(move || read_file(&file, &pool, from, buffers)).await;
@@ -191,7 +191,8 @@ impl Blocks {
         }
         let received: u64 = self.ready.iter().map(|block| block.len() as u64).sum();
         self.read += received;
-        // A short read without an error: the object ends here, although its metadata has another size.
+        // The read ended early without an error. So the stored object is shorter than its recorded size, and is
+        // reported as damaged.
         if received < requested.min(BLOCK_BYTES) || (!received.is_multiple_of(BLOCK_BYTES) && self.read < self.end) {
             return Err(StorageError::corrupt(&self.key, Damage::Size { expected: self.end, actual: self.read }));
         }

@@ -143,13 +143,13 @@ impl UncommittedObject {
         while !piece.is_empty() {
             let at = work.checksum_builder.size() - piece.len() as u64;
             let part = part_at(inner.options.part_bytes as u64, *size, at);
-            // A full part is sent only when the next byte has arrived. Until then, the body may still end within its
-            // first part, and need no multipart upload.
+            // A full part is sent only when the first byte of the next part arrives. So a body that exactly fills one
+            // part is still written with a single request, without a multipart upload.
             if at == part.start && at > 0 {
                 work.send_part(inner).await?;
             }
-            // The first bytes of a part are buffered without reserving memory from the upload budget. So a put that is
-            // still waiting for most of its part does not hold memory that other puts need.
+            // Memory for the part is reserved only once it exceeds `UNCOUNTED_BYTES`. So a put that stalls after a few
+            // bytes does not hold memory that other puts need.
             if work.part.permit.is_none() && work.part.len + piece.len() > UNCOUNTED_BYTES {
                 let permits = inner.options.permits_for((part.end - part.start) as usize);
                 work.part.permit = Arc::clone(&inner.upload_budget).acquire_many_owned(permits).await.ok();
@@ -169,8 +169,8 @@ impl UncommittedObject {
             let result = inner.finish(&key, checksum_builder, part, upload).await;
             let guard: WriteGuard = Box::new(guard);
             let result = result.map(|stat| UnacknowledgedCommit { stat, undo: Some((inner, key, guard)) });
-            // If the caller is gone before it receives the result, the result is dropped with the channel, which
-            // removes the object again.
+            // If the caller was cancelled, nobody receives the `UnacknowledgedCommit`. It is then dropped, and its
+            // destructor deletes the object.
             drop(sender.send(result));
         });
         match receiver.await {
@@ -201,8 +201,8 @@ impl Drop for UncommittedObject {
     }
 }
 
-/// A commit whose result the caller has not received. Dropping it removes the object, because no metadata will ever
-/// refer to it.
+/// An object that is committed to the store, while the caller of the put does not know that yet. If the caller is
+/// cancelled, it will never record the object in the metadata. So dropping this value deletes the object.
 struct UnacknowledgedCommit {
     stat: ObjectStat,
     /// What is needed to remove the object. `None` once the caller has the result.
@@ -281,8 +281,8 @@ impl Upload {
 
     async fn abort(mut self, key: &ObjectKey) {
         self.parts.shutdown().await;
-        // An error is expected here after a failed commit to a local directory: `LocalFileSystem` has then forgotten
-        // the name of its temporary file. `clear_temp_files` removes that file.
+        // The abort is expected to fail after a failed commit to a local directory, because `LocalFileSystem` no longer
+        // knows its temporary file. `clear_temp_files` removes that file instead.
         if let Err(error) = self.handle.abort().await {
             tracing::debug!(%key, error = &error as &dyn std::error::Error, "failed to abort an upload");
         }

@@ -94,8 +94,8 @@ fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
     text + &table(&["IMAGE", "COUNTERPART", "PULLS", "REFUSED", "LAST", "TEAMS", "RULE"], images, limit)
 }
 
-/// Summarises what the registry's rules do with pulls of this image, such as `warn` or `deny`. If that differs between
-/// teams, adds how many teams get each effect.
+/// Formats the table cell that shows the effect of the registry's rules on this image, such as `warn` or `deny`. Rules
+/// can differ between teams. In that case, the cell lists each effect with its number of teams.
 fn rules(image: &ReplaceableImage) -> String {
     let mut teams = BTreeMap::<Option<String>, BTreeSet<&str>>::new();
     for one in &image.principals {

@@ -83,7 +83,8 @@ pub async fn run(api: &Api, flags: Flags) -> Result<CommandOutput, ClientError> 
 /// Reads the newest `limit` rows of the audit log. If older records may exist, also returns the time to pass as `--to`
 /// in order to read them.
 async fn read(api: &Api, mut query: AuditQuery, limit: usize) -> Result<(Vec<AuditRow>, Option<String>), ClientError> {
-    // The `to` of a query is exclusive, so including a record needs a time 1 ms after it.
+    // Returns the `to` time with which a query includes `record`. `to` is exclusive, so this is the record's time plus
+    // 1 ms.
     let including = |record: &Record| Some(Time::from(record.time()?.after(Duration::from_millis(1))).to_string());
     let mut records = Vec::new();
     for number in 1..=AUDIT_RECORDS_MAX / PER_PAGE_MAX {

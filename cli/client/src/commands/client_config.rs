@@ -117,8 +117,8 @@ impl ConfiguredClient {
 }
 
 pub async fn run(api: &Api, flags: Flags) -> Result<CommandOutput, ClientError> {
-    // Without an API token, the server cannot be asked for the registry's path prefix. If the registry is given by ID,
-    // the prefix is derived from the ID instead.
+    // The printed configuration needs the registry's path prefix. Asking the server for it requires an API token. If
+    // there is no token and the registry is given by ID, the prefix is derived from that ID.
     let address = match flags.registry.as_deref().map_or(Ok(1), str::parse) {
         Ok(number) if !api.has_token() => Address::of(api.address(), number),
         _ => Address::of_registry(api.address(), &*find::registry(api, flags.registry.as_deref()).await?),

@@ -124,8 +124,8 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
         Command::Update { registry, name, settings } => {
             let registry = identify::<FullRegistry>(api, &registry).await?;
             let fields = RegistryFields { name, description: settings.description.clone() };
-            // A new name is sent first, in a request of its own. If the server refuses the name, the command thus fails
-            // before it has changed other settings, such as enabling anonymous pulls.
+            // The name and the description are sent first, in a request of their own. If the server refuses the new
+            // name, the command fails before any other setting, such as anonymous pulls, has changed.
             let is_renamed = fields != RegistryFields::default();
             if is_renamed {
                 api.call(format!("change registry {registry}"), v4::UPDATE_REGISTRY.id(registry.id).fields(&fields))

@@ -142,8 +142,9 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
             let query = RuleTrialQuery { rule: rule.to_string(), days: Some(days.into()) };
             let request = v1::TRY_RULE.id(upstream.id).fields(&query);
             let trial = api.call(format!("try the rule at upstream {upstream}"), request).await?;
-            // The result is always summarised as if the rule were `deny`. That also fits an `allow` rule on an
-            // upstream: once one exists, the upstream denies all images that match no rule.
+            // The summary describes the past pulls that the rule would have denied, so it is always worded for a `deny`
+            // rule. An `allow` rule denies pulls too: once an upstream has one, it denies every image that matches no
+            // rule.
             let rule = domain::Rule { effect: domain::Effect::Deny, ..rule };
             let text = summary(&trial, &rule, false) + &accounts(&trial, limit);
             CommandOutput::new(
@@ -158,7 +159,8 @@ pub(super) async fn change(api: &Api, registry: u64, change: RuleChange) -> Resu
     Ok(api.call("change the rules", v1::CHANGE_REGISTRY_RULES.id(registry).fields(&change)).await?)
 }
 
-/// For a `replace` rule, returns the host in the replacement image if the registry has no upstream for that host.
+/// Checks the target of a `replace` rule, which serves one image instead of another. If the target image begins with a
+/// host that is not in `hosts`, the hosts that the registry's upstreams serve, returns that host.
 fn unserved_host<'a>(rule: &'a domain::Rule, hosts: &[String]) -> Option<&'a str> {
     let (host, _) =
         rule.instead.as_ref().filter(|_| rule.effect == domain::Effect::Replace)?.as_str().split_once('/')?;

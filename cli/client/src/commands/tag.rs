@@ -149,8 +149,9 @@ fn change(command: &Command, explained: &Explanation) -> Result<Option<RuleChang
         }
         Command::Release { digest, reason, .. } => {
             let seen = digest.as_ref().map(named).transpose()?.or(history.first());
-            // A strict cooldown rule, which delays new images, also refuses pulls by digest. A name such as
-            // `alpine@sha256:…` has no tag history, so the digest to release is taken from the name itself.
+            // `release` lifts the waiting period (cooldown) of a digest, which is normally found in the tag's history.
+            // A strict cooldown also blocks names without a tag, such as `alpine@sha256:…`. Such a name has no history,
+            // so the digest is taken from the name itself.
             let by_digest = Some(&explained.reference).filter(|text| text.contains(':') && explained.refused.is_some());
             let digest = seen.filter(|seen| seen.held_until.is_some()).map(|seen| &seen.digest).or(by_digest);
             let digest = digest.ok_or_else(|| TagError::NotHeld(name(explained)))?;

@@ -128,8 +128,8 @@ async fn rotate(api: &Api, out: Option<&Path>) -> Result<CommandOutput, ClientEr
     // not writable. The file is overwritten in place, so its owner does not change.
     let open = |path: &Path| {
         let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path);
-        // Only the permissions of other users are removed. The file's Unix group keeps its access, because the server
-        // may read the file as a member of that group.
+        // If the file is open to all users, the permission bits for "others" are cleared. The group bits are kept,
+        // because the server may read the file as a member of its Unix group.
         let file = file.and_then(|file| match file.metadata()? {
             found if found.is_file() && found.mode() & 0o007 != 0 => {
                 file.set_permissions(Permissions::from_mode(found.mode() & 0o770)).map(|()| file)

@@ -134,8 +134,8 @@ fn answer(why: &Why, terms: &SearchTerms) -> String {
             time(&count.first_at)
         );
     }
-    // Of the earlier matching requests, only those with a different cause than the one shown are listed. The others are
-    // usually retries of the same pull, and add nothing.
+    // Several failed requests may match the user's query. The newest was printed above. An earlier one is listed only
+    // if it had a different cause, because requests with the same cause are usually retries of the same pull.
     let others: Vec<Story> = others.iter().filter(|other| other.cause != story.cause).cloned().collect();
     if !others.is_empty() {
         let _ = write!(text, "\nEarlier requests that also fit had other causes:\n{}", rows(&COLUMNS, &others));

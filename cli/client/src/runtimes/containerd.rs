@@ -46,8 +46,9 @@ pub(super) fn paste(address: &Address) -> ConfigurationSnippet {
 /// Generates a `hosts.toml` that makes containerd pull through the virtual registry at `url`, and never from the
 /// original registry.
 ///
-/// containerd falls back to `server` after any failure, including a missing token, so `server` is set to `url` too. The
-/// `[host]` table is still needed, because containerd 1.6 reads `ca` and `header` only there.
+/// If the mirror in the `[host]` table fails, even for a missing token, containerd falls back to the URL in the
+/// `server` key. Both are therefore set to `url`. `server` alone would not be enough, because containerd 1.6 reads the
+/// keys `ca` and `header` only in a `[host]` table.
 pub fn hosts_toml(url: &str) -> String {
     format!("server = \"{url}\"\n\n[host.\"{url}\"]\n  capabilities = [\"pull\", \"resolve\"]\n")
 }

@@ -9,8 +9,8 @@ use super::{Address, ConfigurationSnippet, HUB, MirrorState};
 
 /// The first major version of Docker that accepts a mirror URL with a path. Earlier engines refuse to start with one.
 pub(super) const MIRROR_PATH_SINCE: u32 = 25;
-/// The first major version of Docker that sends `?ns=docker.io` to a mirror by default. Earlier engines send it only
-/// with containerd's image store.
+/// The first major version of Docker that by default adds `?ns=docker.io` to its requests to a mirror. Earlier versions
+/// add the parameter only if they are configured to use containerd's image store.
 pub(super) const NAMES_REGISTRY_SINCE: u32 = 29;
 
 pub(super) fn leads(settings: Option<&Value>, address: &Address) -> MirrorState {

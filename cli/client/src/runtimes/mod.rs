@@ -1,7 +1,8 @@
-//! The container clients of this machine: checks whether they use Roadstead, and generates the configuration for it.
+//! Support for the container clients on this machine: docker, podman and containerd. This module checks whether a
+//! client pulls through Roadstead, generates the configuration that makes it do so, and builds the command line for the
+//! test pull of `roadstead doctor`.
 //!
-//! This file has the commands with which `doctor` pulls an image. The generated files match those of the users'
-//! documentation, `docs/guides/clients.md`.
+//! The generated configuration matches the examples in `docs/guides/clients.md`.
 
 pub(crate) mod containerd;
 mod docker;
@@ -111,8 +112,8 @@ impl Address {
         }
     }
 
-    /// The address of a virtual registry whose details were fetched from the server. It uses the registry's configured
-    /// path prefix, such as `all`, whereas `Self::of` derives a prefix from the ID.
+    /// Builds the address of a virtual registry on the server at `url`, with the path prefix that is configured for the
+    /// registry, such as `all`. If only the registry's ID is known, use `Self::of`.
     pub(super) fn of_registry(url: &Url, registry: &FullRegistry) -> Self {
         Self { path: registry.pull_prefix.clone(), ..Self::of(url, registry.common.id) }
     }

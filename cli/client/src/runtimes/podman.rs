@@ -77,8 +77,8 @@ pub(super) fn paste(address: &Address) -> ConfigurationSnippet {
     let insecure = if address.plain { "insecure = true\n" } else { "" };
     let itself =
         if address.plain { format!("[[registry]]\nlocation = \"{host}\"\n{insecure}\n") } else { String::new() };
-    // The snippet redirects `docker.io` with `location` instead of adding a `[[registry.mirror]]`. If a mirror fails,
-    // podman, buildah and skopeo silently pull from Docker Hub instead.
+    // The snippet redirects `docker.io` with `location`, so that every pull goes through Roadstead. With a
+    // `[[registry.mirror]]` table, podman, buildah and skopeo would silently fall back to Docker Hub after a failure.
     let content = format!("{itself}[[registry]]\nprefix = \"docker.io\"\nlocation = \"{prefix}\"\n{insecure}");
     ConfigurationSnippet { path: "/etc/containers/registries.conf", content }
 }

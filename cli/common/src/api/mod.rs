@@ -200,7 +200,7 @@ impl Api {
     }
 }
 
-/// Texts that are prepared before a request is sent, for its error message.
+/// The parts of the error message for an API request. They are built before the request is sent, in case it fails.
 struct Attempt {
     action: String,
     /// The message to show if the server answers 404. It names the objects that the request refers to.

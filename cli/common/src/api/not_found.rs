@@ -1,5 +1,5 @@
-//! Names the objects that a 404 is about. The API answers "404 Not found" for all of them, so the names come from the
-//! request.
+//! Builds the error message for a 404 of the management API. The response says only "404 Not found", so the kind and
+//! the ID of the missing object are taken from the request.
 
 use roadstead_api::endpoints::Arguments;
 

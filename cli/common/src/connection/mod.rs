@@ -118,9 +118,9 @@ impl Connection {
             (None, None) if let Some(login) = login => {
                 return Self::of_login(Login { url, ca: ca.or(login.ca), ..login });
             }
-            // As a last resort, the admin token is read from the default data directory. This requires a loopback URL
-            // and a running server, which holds a lock on that directory. If the server were down, another user's
-            // program could listen at its address and receive the token.
+            // As a last resort, the admin token is read from the default data directory. This is done only for a
+            // loopback URL, and only while a running server holds the lock on that directory. If the server were down,
+            // another user's program could listen at its address and receive the token.
             (None, None) if is_loopback(&url) && found.parent().is_some_and(is_in_use) => match read(found)? {
                 Some(token) => (Some(token), TokenSource::File(found.to_owned())),
                 None => (None, TokenSource::None),

@@ -7,8 +7,9 @@ use super::wrap::{LINE_WIDTH, columns, wrapped};
 /// Placeholder for an unknown value.
 pub const UNKNOWN: &str = "-";
 
-/// Minimum column widths for a table that is too wide. Columns first shrink to the width of a timestamp (19), and only
-/// then to that of a date (10). Both are wide enough for a size in bytes.
+/// The widths to which columns may shrink when a table is too wide. The first attempt stops at 19 characters, which
+/// fits a timestamp. If the table is still too wide, the second stops at 10, which fits a date. A size in bytes fits
+/// both widths.
 const LEAST_WIDTHS: [usize; 2] = [19, 10];
 const GAP: &str = "  ";
 /// If wrapping at spaces is not enough, a long name is wrapped after one of these characters. Digests contain none of
@@ -58,8 +59,8 @@ fn widths(rows: &[Vec<String>]) -> Vec<usize> {
     };
     let mut widths = longest_parts(&['\n']);
     let words = longest_parts(&['\n', ' ']);
-    // The minimum column widths if names are wrapped at `/` or `-`. One character is added for that separator, which
-    // stays at the end of the line.
+    // The width that each column needs if long names may also be wrapped after `/` or `-`: its longest unbreakable
+    // part, plus one character for the separator.
     let parts = longest_parts(&[&['\n', ' '][..], &NAME_SEPARATORS].concat()).iter().map(|width| width + 1).collect();
     let [time, date] = LEAST_WIDTHS;
     for (least, unbroken) in [(time, &words), (date, &words), (time, &parts)] {

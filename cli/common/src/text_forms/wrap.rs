@@ -3,8 +3,8 @@
 /// The maximum width of tables and help texts, in characters.
 pub const LINE_WIDTH: usize = 120;
 
-/// If a line of help text has at least this many characters, its paragraph is assumed to continue on the next line. The
-/// two lines are joined before the text is wrapped again.
+/// The length from which a line of help text counts as wrapped by hand. Such a line is joined with the next one before
+/// the text is wrapped again. A shorter line keeps its line break.
 const FULL_LINE: usize = 100;
 
 /// The width of a text on a terminal, in characters. ANSI escape sequences for styles do not count.

@@ -17,9 +17,9 @@ pub(super) const RESOURCE: AdminCollection<ClaimRuleSpec, ClaimRule> = AdminColl
 fn schema() -> Schema {
     let mut attributes = Attribute::all_of(&spec::CLAIM_RULE, "The ID of the claim rule.");
     for attribute in &mut attributes {
-        // A change of the referenced identity provider or group replaces the rule. With an in-place update, Terraform
-        // would delete the old provider or group while the rule still refers to it. With a replacement, it deletes the
-        // old rule first.
+        // If the rule is pointed at another identity provider or group, Terraform replaces the rule instead of updating
+        // it. The same apply may delete the old provider or group. Terraform would do that before an in-place update,
+        // while the rule still refers to it. With a replacement, it deletes the old rule first.
         attribute.replaces = matches!(attribute.value_type, Type::Id(_));
     }
     Schema {

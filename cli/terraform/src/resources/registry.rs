@@ -22,9 +22,11 @@ fn upstream_ids(object: &Object) -> Vec<Value> {
     field(object, "upstream_ids").as_array().cloned().unwrap_or_default()
 }
 
-/// Returns the registry's upstreams that belong to other groups and are not in `known`. Each comes with its index in
-/// the registry's list on the server. Only an admin can add such an upstream, so an apply with a non-admin token must
-/// not remove it. Empty if the caller is an admin.
+/// Returns the upstreams that an admin has shared with this registry outside Terraform: they belong to another group,
+/// and are not in `known`. Each comes with its position in the registry's list.
+///
+/// An apply with a non-admin token must keep these upstreams, because that token could not add them back. If the caller
+/// is an admin, the result is empty.
 async fn added_by_admin(
     server: &Server<'_>,
     registry: &Object,
@@ -61,9 +63,9 @@ fn rules(value: &Value) -> Vec<Rule> {
     serde_json::from_value(value.clone()).unwrap_or_default()
 }
 
-/// `roadstead tag pin` and `roadstead tag release` add rules to a registry. This removes those rules from `actual`
-/// unless they are in `state`, so that Terraform does not show them as drift. During an import there is no state yet,
-/// and all rules are kept.
+/// Hides the rules that `roadstead tag pin` and `roadstead tag release` have added to a registry, so that Terraform
+/// does not show them as drift. Returns `actual`, the rules on the server, without them. Such a rule is kept if it is
+/// also in the Terraform `state`. During an import there is no state, and all rules are kept.
 fn without_manual_rules(state: &Value, mut actual: Value) -> Value {
     if let (true, Value::Array(items)) = (state.is_array(), &mut actual) {
         let declared = rules(state);
@@ -138,9 +140,9 @@ impl Resource for Registry {
         server.send(v4::CREATE_REGISTRY.id(group).unchecked_fields(names(settings))).await
     }
 
-    /// Applies the registry settings that the create request cannot carry. If anonymous pulls are to be disabled, that
-    /// happens before the upstreams change. If they are to be enabled, that happens afterwards. No upstream is thus
-    /// exposed unintentionally in between.
+    /// Applies the registry settings that the create request cannot carry. Anonymous pulls are disabled before the list
+    /// of upstreams is changed, and enabled only after it. This order ensures that no upstream is briefly open to
+    /// anonymous clients by accident.
     async fn complete(&self, server: &Server<'_>, created: &Object, settings: &Object) -> Result<Object, Failure> {
         let id = id(created, "id");
         let mut registry = existing(self, server, id).await?;

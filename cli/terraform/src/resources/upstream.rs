@@ -48,8 +48,10 @@ fn has_username(settings: &Object) -> bool {
     field(settings, "username").as_str().is_some_and(|username| !username.is_empty())
 }
 
-/// Whether a request has to include the password. The server never returns the password for a comparison, and discards
-/// it when the URL changes, so this is decided by the attributes in `BOUND_TO_PASSWORD`.
+/// Whether a request has to include the upstream's password. The server never reveals the stored password, so a change
+/// of the password itself cannot be detected. The password is therefore sent for a new upstream, and whenever an
+/// attribute in `BOUND_TO_PASSWORD` changes. One of these is the URL, because the server discards the password when the
+/// URL changes.
 fn sends_password(prior: Option<&Object>, settings: &Object) -> bool {
     let is_unchanged = |prior| BOUND_TO_PASSWORD.iter().all(|name| field(prior, name) == field(settings, name));
     has_username(settings) && !prior.is_some_and(is_unchanged)
@@ -67,9 +69,9 @@ fn fields(prior: Option<&Object>, settings: &Object) -> Object {
     if sends_password(prior, settings) {
         fields.insert("password".to_owned(), password);
     } else if has_username(settings) {
-        // The URL, the token host and the user name are sent only together with the password. If one of them was
-        // changed on the server after the plan, sending the old value would discard the stored password, or pair it
-        // with another user name.
+        // The request has no password, so it also omits the URL, the token host and the user name. Someone may have
+        // changed one of them on the server since the plan was made. If the request changed it back, the server would
+        // discard the stored password, or pair it with the wrong user name.
         fields.remove("url");
         fields.remove("token_host");
         fields.remove("username");
@@ -133,9 +135,11 @@ impl Resource for Upstream {
         server.send(v1::UPDATE_UPSTREAM.id(id).unchecked_fields(fields.into())).await
     }
 
-    /// Deletes the upstream, unless a registry still depends on it. A registry counts if it belongs to another group,
-    /// or if the upstream reserves image names in it (`owns`). The check is needed because Terraform deletes an
-    /// upstream before it updates the affected registries, and that update may fail.
+    /// Deletes the upstream. Fails if a registry of another group uses it. Also fails if any registry uses it while it
+    /// reserves image names (`owns`), because other upstreams could then serve those names.
+    ///
+    /// This is checked here because Terraform deletes an upstream first and updates the registries afterwards, and that
+    /// update may fail.
     async fn delete(&self, server: &Server<'_>, id: u64) -> Result<(), Failure> {
         let upstream = self.read(server, id).await?.unwrap_or_default();
         for link in field(&upstream, "registry_upstreams").as_array().into_iter().flatten() {

@@ -13,8 +13,8 @@ use crate::values::{Object, field, id};
 pub(super) struct WarmUp;
 
 impl WarmUp {
-    /// Reads the list of images that a registry pre-downloads regularly. The API gives that list no identity of its
-    /// own, so the result has the ID, the group and the creation time of the registry.
+    /// Reads the list of images that a registry pre-downloads regularly. In the API, the list has no ID, group or
+    /// creation time, so the result takes these fields from the registry.
     async fn of_registry(&self, server: &Server<'_>, mut registry: Object) -> Result<Option<Object>, Failure> {
         let id = id(&registry, "id");
         let warm_up = server.get(v1::SHOW_WARM_UP.id(id)).await?.filter(|warm_up| !is_empty(field(warm_up, "images")));

@@ -9,8 +9,8 @@ use roadstead_proto::configuration::identity_provider::WebUrl;
 
 use super::jwt::SERVICE;
 
-/// The URL at which clients reach this gateway, if one is configured. Otherwise the URL is taken from the headers of a
-/// trusted proxy, or else from the request itself, so that plain HTTP on loopback works.
+/// The URL at which clients reach this gateway. If none is configured, it is derived for each request: from the headers
+/// of a trusted proxy, or else from the request itself.
 #[derive(Debug, Clone, Default)]
 pub struct PublicUrl(Option<WebUrl>);
 
@@ -43,7 +43,8 @@ impl PublicUrl {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChallengeReason {
     Missing,
-    /// The request has no credentials. Only programs on this machine may pull without them, and the client is not one.
+    /// The request has no credentials. The gateway allows anonymous pulls only for programs on its own machine, and
+    /// this client is not such a program.
     NotLocal,
     /// The token is unknown, revoked, expired or malformed.
     Invalid,

@@ -39,9 +39,11 @@ pub enum Subject {
     Anonymous,
 }
 
-/// The version of the sign-in settings for a CI job or person: the configuration revision at which they last changed.
-/// These settings are the claims that a rule requires, the provider's issuer, audience and keys, or the URL of GitLab.
-/// A JWT with another version is refused, so each change requires a new sign-in, even if it is undone later.
+/// The version of the settings that let a CI job or person sign in, such as a rule's required claims, the provider's
+/// issuer, audience and keys, or GitLab's URL. The value is the configuration revision of their last change.
+///
+/// A JWT records this version, and is refused once the version changes. Undoing the change does not make the JWT valid
+/// again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Admission(pub u64);
 

@@ -76,7 +76,7 @@ pub enum PrincipalKind {
 }
 
 impl PrincipalKind {
-    /// The kind as logs, audit records and the management API write it.
+    /// The name of this kind of principal in logs, audit records and the management API.
     pub fn label(self) -> &'static str {
         match self {
             Self::Token => "token",
@@ -87,15 +87,15 @@ impl PrincipalKind {
     }
 }
 
-/// A principal as logs and audit records name it.
+/// Identifies a principal in logs and audit records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PrincipalName<'a> {
     pub kind: PrincipalKind,
     pub token: Option<TokenId>,
     pub name: &'a str,
-    /// The name under which usage statistics count this principal. For a CI job it is the project or service account,
-    /// because there are thousands of jobs. For a person it is the OIDC `sub` and issuer, because people can choose
-    /// their display names.
+    /// The name under which usage statistics count this principal. A CI job is counted under its project or service
+    /// account, because individual jobs are too numerous. A person is counted under the OIDC `sub` and issuer, because
+    /// display names can be chosen freely.
     pub account: &'a str,
 }
 
@@ -128,9 +128,11 @@ impl AuthenticatedPrincipal {
         Self { group: token.group, role: token.role, source: PrincipalSource::Token(Arc::clone(token)), jwt: None }
     }
 
-    /// Builds the principal for a CI job or person, with the group and role of its sign-in rule. `admission` is the
-    /// version of the sign-in settings under which it signed in earlier, or `None` for a new sign-in. Returns `None` if
-    /// the rule was deleted, or if the settings have changed since that version.
+    /// Builds the principal for a CI job or person, with the group and role that its sign-in rule assigns. Returns
+    /// `None` if that rule was deleted.
+    ///
+    /// For an earlier sign-in, `admission` is the version that the sign-in settings had at that time. If they have
+    /// changed since, this returns `None` too.
     fn of_identity(identity: ExternalIdentity, admission: Option<Admission>, snapshot: &Snapshot) -> Option<Self> {
         let (revision, group, role) = match &identity.subject {
             Subject::ClaimRule(id) | Subject::Person(id, _) => {

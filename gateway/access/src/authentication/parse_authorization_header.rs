@@ -15,7 +15,8 @@ pub enum Presented {
 /// The kind of a password or token, by its prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CredentialKind {
-    /// An access token that Roadstead stores. A token whose value was chosen by hand may lack the usual prefix.
+    /// An access token that Roadstead stores. Any value without a known prefix counts as this kind, because a token's
+    /// value can be chosen by hand.
     Token,
     GitLabJob,
     /// A JSON Web Token: a Roadstead JWT, or an ID token of a provider.

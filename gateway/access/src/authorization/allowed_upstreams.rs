@@ -9,11 +9,13 @@ use roadstead_proto::image::namespace::Namespace;
 
 use super::denial::Denial;
 
-/// Returns a view of the registry with only those upstreams that may be asked for this image. An upstream can own
-/// repository names, which reserves them for it. If upstreams own this name, only they remain. Otherwise only the
-/// upstreams without owned names remain. Upstreams whose rules deny the image are removed in both cases.
+/// Returns a view of the registry with only those upstreams that may be asked for this image.
 ///
-/// The second value is the denial to report if no remaining upstream has the image: the first denial whose rule
+/// An upstream can reserve repository names with its setting `owns`. A reserved name is requested only from the
+/// upstreams that reserve it. Any other name is requested only from upstreams that reserve nothing. An upstream is also
+/// removed if its rules deny the image.
+///
+/// The second value is the denial to report if no remaining upstream has the image. It is the first denial that
 /// suggests another image, or else the first denial.
 pub(super) fn apply(
     view: &Arc<RegistryView>,
@@ -23,9 +25,9 @@ pub(super) fn apply(
     if !view.has_rules {
         return (Arc::clone(view), None);
     }
-    // An upstream can reserve ("own") repository names, so that other upstreams are not asked for them. This is limited
-    // for an upstream of another group, which could otherwise take over any image name of this registry. Its
-    // reservation affects only the upstreams after it, and never overrides a reservation by the registry's own group.
+    // An upstream can reserve ("own") repository names, so that other upstreams are not asked for them. Another group
+    // must not be able to take over this registry's images that way. A reservation by another group's upstream
+    // therefore excludes only later upstreams, and is ignored if the registry's own group has reserved the name.
     let is_owned_in_group = view.upstreams.iter().any(|one| one.other_group.is_none() && one.policy.owns(repository));
     let mut is_owned = is_owned_in_group;
     let mut denials = Vec::new();
@@ -51,14 +53,15 @@ pub(super) fn apply(
     (Arc::new(view.with_upstreams(allowed)), Some(denials.swap_remove(reported)))
 }
 
-/// The first upstream that is not asked for this image because it is restricted to other repository names.
+/// Returns the first upstream that is skipped for `repository` because it is configured to serve only other
+/// repositories.
 pub(super) fn other_owner<'a>(view: &'a RegistryView, repository: &RepositoryName) -> Option<&'a Arc<UpstreamView>> {
     view.upstreams.iter().find(|view| view.policy.excludes(repository))
 }
 
-/// Finds a substitute for the upstream selected by the client's `?ns=` parameter, if that upstream is restricted to
-/// other repository names. The substitute is the next upstream with the same address, or one that serves the same
-/// namespace. This lets a remote registry be linked twice: once for private images and once for public ones.
+/// The client's `?ns=` parameter selects one upstream, but that upstream may be configured to serve only other
+/// repositories. This then finds another upstream for the same remote registry. For example, a virtual registry can
+/// have two upstreams for `ghcr.io`: one for private images and one for public ones.
 pub(super) fn substitute(
     whole: &RegistryView,
     namespace: &Namespace,
@@ -75,10 +78,12 @@ pub(super) fn substitute(
     Some(Arc::new(RegistryView::narrowed(&whole.registry, &whole.label, next)))
 }
 
-/// Selects the upstreams for the fallback from a one-word name (`word`, such as `alpine`) to the official image
-/// (`full`, such as `library/alpine`). `hub` is the host that serves official images. Rules and reserved names are
-/// checked for both spellings. Returns the allowed upstreams and any denial, as [`apply`] does. `None` if no upstream
-/// serves `hub`, or if another upstream has reserved the name.
+/// A one-word name (`word`, such as `alpine`) can fall back to Docker's official image (`full`, such as
+/// `library/alpine`). This selects the upstream for that fallback, and checks its rules for both names. `hub` is the
+/// host that serves official images.
+///
+/// Returns the allowed upstreams and any denial, as [`apply`] does. Returns `None` if no upstream serves `hub`, or if
+/// another upstream has reserved either name for itself.
 pub(super) fn official(
     whole: &Arc<RegistryView>,
     hub: Option<&Namespace>,
@@ -92,8 +97,8 @@ pub(super) fn official(
     if others.any(|view| view.policy.owns(word) || view.policy.owns(full)) {
         return None;
     }
-    // At Docker Hub, a rule for `alpine` also matches `library/alpine`. At other upstreams it does not, so the short
-    // name is checked separately here.
+    // A rule that denies `alpine` must also deny the fallback to `library/alpine`. The rules of a Docker Hub upstream
+    // match both spellings anyway. For any other upstream, the short name has to be checked separately.
     Some(match hub.policy.decide(word, tag) {
         RuleVerdict { allowed: false, rule: rule @ Some(_) } if !hub.upstream.settings.is_docker_hub() => {
             (Arc::new(named.with_upstreams(Vec::new())), Some(Denial::of_upstream(hub, rule)))

@@ -27,7 +27,7 @@ pub struct Denial {
     pub(super) replacement: Option<String>,
 }
 
-/// The rule that refused a pull, as the statistics count it.
+/// Identifies the rule that refused a pull, for the statistics of refused pulls.
 #[derive(Debug, Clone)]
 pub struct RuleRefusal {
     pub upstream: Option<UpstreamId>,

@@ -46,8 +46,8 @@ pub struct PullTarget<'a> {
     pub repository: RepositoryName,
     /// `None` for a pull by digest, or for the repository as a whole.
     pub tag: Option<&'a Tag>,
-    /// If set, rules that apply only to certain teams are evaluated for this account instead of the principal's own.
-    /// This lets the API explain how a pull by another team would be handled.
+    /// An account to impersonate when team-specific rules are evaluated. The API sets this to explain how a pull by
+    /// another team would be handled. With `None`, the principal's own account is used.
     pub account: Option<&'a str>,
     pub now: Timestamp,
 }
@@ -60,8 +60,8 @@ impl<'a> PullTarget<'a> {
     }
 }
 
-/// Decides whether a pull is allowed. `anonymous_pull` is true if the gateway lets this client pull without credentials
-/// from every registry, which is meant for listeners on loopback.
+/// Decides whether a pull is allowed. If `anonymous_pull` is true, this client needs no credentials for any registry.
+/// That setting is meant for gateways that listen only on loopback.
 pub fn decide(
     snapshot: &Snapshot,
     principal: &Principal,
@@ -80,9 +80,9 @@ pub fn decide(
     if let Some(official) = permit.official(tag).filter(|official| !official.registry().upstreams.is_empty()) {
         return Ok(official);
     }
-    // A rule may serve another image in place of this name. The client then requests that image's manifests and layers
-    // by digest, under the original name. If such a rule exists, requests by digest are therefore allowed even though
-    // the original name is denied.
+    // A request by digest is allowed for a denied repository if a rule replaces that repository with another one. The
+    // client does not know about the replacement, so it requests the replacement's manifests and layers under the
+    // denied name.
     let is_by_digest = tag.is_none_or(|tag| tag.subject().is_some());
     match permit.denial() {
         Some(denial) if !is_by_digest || permit.replacements().is_empty() => Err(PermitError::Rule(Arc::clone(denial))),
@@ -90,8 +90,9 @@ pub fn decide(
     }
 }
 
-/// Returns the principal's account name, for matching against the team-specific rules of a registry. A principal of
-/// another group counts as anonymous, because its account may have the same name as one in the registry's group.
+/// Returns the account name that the registry's team-specific rules are matched against. Account names are not unique
+/// across groups. A principal from outside the registry's group therefore counts as anonymous, so that it cannot match
+/// a rule for a team of the same name.
 fn account_in(registry: &Registry, principal: &Principal) -> String {
     let is_foreign = matches!(principal, Principal::Authenticated(signed) if !signed.can_see(registry.group));
     let name = if is_foreign { Principal::Anonymous.name() } else { principal.name() };

@@ -23,14 +23,15 @@ pub struct Permit {
     repository: RepositoryName,
     namespace: Option<Namespace>,
     client: ClientKey,
-    /// The client request's shares of the concurrency limits. They stay in use as long as this value exists.
+    /// The concurrency slots (like semaphore permits) of the client's request. They are not released while this value
+    /// exists.
     held: Option<RequestSlots>,
-    /// Set if a rule excludes one or all of the upstreams from this pull. Identifies that rule.
+    /// The rule that excludes one or all of the upstreams from this pull, if there is such a rule.
     denial: Option<Arc<Denial>>,
     other_owner: Option<Arc<UpstreamView>>,
-    /// The registry with all of its upstreams, including those excluded from this pull. Set only if another image may
-    /// be served under this name (`library/alpine` for `alpine`, or a replacement by a rule), because that image is
-    /// authorised separately.
+    /// The registry with all of its upstreams, including those excluded from this pull. It is needed to authorise a
+    /// different image that may be served instead, such as `library/alpine` for `alpine`, or a rule's replacement.
+    /// `None` if no such image is possible.
     whole: Option<Arc<RegistryView>>,
     may_be_official: bool,
     rules: ImageRules,
@@ -83,8 +84,8 @@ impl Permit {
         })
     }
 
-    /// Applies the registry's own rules, in addition to those of its upstreams. If a rule denies the image, the result
-    /// allows no upstream.
+    /// Applies the virtual registry's rules to this pull, after the rules of the individual upstreams. If a rule denies
+    /// the image, the returned permit has no upstream to pull from.
     #[must_use]
     pub(super) fn by_registry_rules(self, whole: &Arc<RegistryView>, tag: Option<&Tag>) -> Self {
         let Some(rule) = self.rules.verdict(tag) else { return self };
@@ -98,13 +99,14 @@ impl Permit {
         let hub = upstreams.iter().find(|view| is_official && view.upstream.settings.is_docker_hub());
         let source = hub.or(upstreams.last()).map(|view| view.upstream.id).or_else(|| self.denial.as_ref()?.source());
         let denial = Some(Arc::new(Denial::of_registry(rule, source)));
-        // The fallback to Docker Hub's `library/<name>` is turned off too, so that it cannot be served in place of the
-        // denied image.
+        // A one-word name such as `alpine` normally falls back to Docker Hub's `library/alpine`. That fallback is
+        // turned off here, because it would bypass the denial.
         Self { registry: Arc::new(self.registry.with_upstreams(Vec::new())), denial, may_be_official: false, ..self }
     }
 
-    /// Authorises the pull of a replacement image: `rule` serves it instead of `repository`. A one-word replacement
-    /// name never falls back to Docker Hub's `library/<name>`, because that could be the replaced image itself.
+    /// `rule` replaces `repository` with another image, and this authorises the pull of that image. A replacement with
+    /// a one-word name, such as `alpine`, does not fall back to `library/alpine`, because that could be the very image
+    /// that the rule replaces.
     fn replacement(
         &self,
         whole: &Arc<RegistryView>,
@@ -114,9 +116,9 @@ impl Permit {
     ) -> Option<Self> {
         let name = rule.replacement(repository)?;
         let (host, target) = whole.split_host(&name).map_or((None, name), |(host, target)| (Some(host), target));
-        // If the replacement names no host, it inherits the host of the request, because at another remote registry the
-        // same name may belong to another publisher. Docker Hub is not inherited: clients send that host to a mirror
-        // for every name that has no host.
+        // If the rule names no host for the replacement image, the host from the client's request is used. At any other
+        // host, that name could belong to a different publisher. The exception is Docker Hub: clients send `docker.io`
+        // by default, so it does not show that the user chose that host.
         let host = host.or_else(|| self.namespace.clone().filter(|host| !host.is_docker_hub()));
         let tag = requested.map(|tag| rule.replacement_tag().unwrap_or(tag));
         let rules = self.rules.of_replacement(&target);
@@ -130,9 +132,9 @@ impl Permit {
         Some(Self { whole: None, may_be_official: false, replaced: Some(Arc::new(replaced)), ..permit })
     }
 
-    /// A `replace` rule can serve another repository in place of the requested one. This authorises pulls from each
-    /// such replacement. It is needed because a client requests the manifests, layers and signatures of a replacement
-    /// by digest, under the original repository name.
+    /// Returns a permit for each repository that a `replace` rule may serve instead of the requested one. Requests by
+    /// digest need these permits, because a client requests the replacement's manifests, layers and signatures under
+    /// the original repository name.
     pub fn replacements(&self) -> Vec<Self> {
         let mut permits: Vec<Self> = Vec::new();
         let Some(whole) = self.whole.as_ref().filter(|whole| !whole.registry.rules.is_empty()) else { return permits };
@@ -176,8 +178,9 @@ impl Permit {
         Self { rules: self.rules.without(rule), ..self.clone() }
     }
 
-    /// The message for the user that is sent with a manifest. A warning rule's message takes precedence, then the
-    /// message about a replaced image, and last `chosen`: the message of a rule that selected the digest for the tag.
+    /// Returns the message for the user that is sent with a manifest. The first of these is used: the message of a
+    /// warning rule, the message that the image was replaced, or `chosen`. `chosen` is the message of the rule that
+    /// selected a digest for the tag, if any.
     pub fn notice<'a>(&'a self, reference: &Reference, chosen: Option<&'a Notice>) -> Option<&'a Notice> {
         let warning = self.rules.warning(reference.tag()).map(|(_, notice)| notice);
         let replaced = self.replaced.as_ref().filter(|replaced| replaced.tag.is_some());
@@ -233,8 +236,9 @@ impl Permit {
         Some(Self { other_owner: None, whole: None, may_be_official: false, ..permit }.by_registry_rules(whole, tag))
     }
 
-    /// Attributes the work for this pull to a client, so that queues can serve clients fairly. `held` are the request's
-    /// shares of the concurrency limits. Without this call, the work counts as background work.
+    /// Attributes the work for this pull to a client, so that queues can serve clients fairly. Without this call, it
+    /// counts as background work. `held` are the concurrency slots (like semaphore permits) that the client's request
+    /// holds.
     #[must_use]
     pub fn for_client(self, client: ClientKey, held: Option<RequestSlots>) -> Self {
         Self { client, held, ..self }
@@ -250,7 +254,7 @@ impl Permit {
         self.denial.as_ref()
     }
 
-    /// An upstream that is not asked because it is restricted to other repository names.
+    /// Returns an upstream that is skipped for this pull because it is configured to serve only other repositories.
     pub fn other_owner(&self) -> Option<&UpstreamView> {
         self.other_owner.as_deref()
     }

@@ -20,8 +20,8 @@ pub struct OngoingPermit {
 }
 
 impl OngoingPermit {
-    /// Wraps the authorisation of a download. `permit` must be for a pull by digest, because the checks after a
-    /// configuration change are made without a tag.
+    /// Wraps the authorisation of a download, so that it can be checked again after each configuration change. These
+    /// checks ignore tags, so `permit` must be for a pull by digest.
     pub fn new(permit: Permit, snapshots: Arc<Snapshots>, principal: Principal, anonymous_pull: bool) -> Self {
         Self { permit, snapshots, principal, anonymous_pull }
     }

@@ -17,10 +17,12 @@ pub struct ExternalIdentity {
     pub ends_at: Option<Timestamp>,
 }
 
-/// The words in a CI job's name that separate its account from the individual job, as in `platform/ci job 123`.
+/// A CI job's name consists of an account, one of these separators, and the individual job. In `platform/ci job 123`,
+/// the account is `platform/ci`.
 const SEPARATORS: [&str; 3] = [" job ", " run ", " in pod "];
 
-/// The account in the name of a job: the project, the repository or the service account.
+/// Extracts the account (project, repository or service account) from a CI job's name: `platform/ci` from `platform/ci
+/// job 123`.
 pub fn job_account(name: &str) -> &str {
     SEPARATORS.iter().find_map(|separator| Some(name.rsplit_once(separator)?.0)).unwrap_or(name)
 }

@@ -88,8 +88,8 @@ impl GitLabJobs {
         let job = self.look_up(&instance.url, token, client, now).await;
         let job = job.map_err(|error| AuthError::Unavailable(error.to_string()))?;
         let RunningJob { project, id } = job.ok_or(AuthError::Unknown)?;
-        // Whether the project is allowed is not checked here. That is done at sign-in, and again on each use of the
-        // issued JWT. `ends_at` is `None`, because GitLab does not report when the job will end.
+        // This only identifies the job. The caller checks whether a rule gives the job's project access. `ends_at` is
+        // `None`, because GitLab does not report when the job will end.
         let name = format!("{project} job {id}").into();
         Ok(ExternalIdentity { name, subject: Subject::Project(project.to_string()), ends_at: None })
     }
@@ -114,8 +114,8 @@ impl GitLabJobs {
         let unknown = self.unknown.clone();
         let cache_key = key.clone();
         let token = token.clone();
-        // `waiting` is dropped when the client disconnects. If the request to GitLab is still queued then, it is not
-        // sent.
+        // The queued request to GitLab holds a weak reference to `waiting`. If the client disconnects, `waiting` is
+        // dropped, and the request is not sent.
         let waiting = Arc::new(());
         let client = JobRequester { network: client.into(), waiting: Arc::downgrade(&waiting) };
         let request = move || async move {

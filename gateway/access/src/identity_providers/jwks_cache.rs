@@ -92,8 +92,8 @@ impl CachedKeys {
 
     /// The cached keys, or the reason why there are none. `None` if no fetch has ended yet.
     fn outcome(&self, required: KeyFreshness, now: Monotonic) -> Option<Result<Arc<KeySet>, ProviderError>> {
-        // A caller that needs newer keys gets the error of a failed fetch and not the cached keys, because it is
-        // unknown whether the provider has newer ones.
+        // If the caller needs newer keys and the last fetch failed, the error is returned instead of the cached keys.
+        // The provider may have newer keys that could not be fetched.
         let usable = self.usable(now).filter(|_| required == KeyFreshness::Valid || self.error.is_none());
         usable.map(|(keys, _)| Ok(Arc::clone(keys))).or_else(|| self.error.clone().map(Err))
     }

@@ -221,8 +221,8 @@ fn verified_claims(token: &Secret, header: &Header, keys: &KeySet) -> Result<Cla
     validation.required_spec_claims.clear();
     match jsonwebtoken::decode::<Claims>(token.expose(), key, &validation) {
         Ok(data) => Ok(data.claims),
-        // A token without a key id was checked against the only cached key that fits. The provider may have replaced
-        // that key, so the failure is reported as an unknown key.
+        // Without a key id in the token, a bad signature may just mean that the provider has replaced its key. The
+        // failure is reported as an unknown key, so that the caller fetches the provider's keys again.
         Err(_) if header.kid.is_none() => Err(IdTokenRefusal::Key),
         Err(_) => Err(IdTokenRefusal::Signature),
     }

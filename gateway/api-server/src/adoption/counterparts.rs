@@ -13,15 +13,14 @@ use roadstead_proto::image::namespace::Namespace;
 
 use super::weeks::PulledImage;
 
-/// The hosts of public registries other than Docker Hub. If an upstream pulls from one of these hosts without
-/// credentials, its repository names count as public.
+/// The hosts of public registries other than Docker Hub. The name of an image that was pulled from one of them without
+/// credentials is not secret, so it may be looked up at other upstreams.
 const PUBLIC_HOSTS: [&str; 6] =
     ["quay.io", "ghcr.io", "gcr.io", "mcr.microsoft.com", "registry.k8s.io", "public.ecr.aws"];
 /// The maximum number of upstreams per group that are searched for hardened replacements of pulled images. Each of them
 /// may get one request for a tag list per pulled image.
 const SEARCHED_MAX: usize = 20;
-/// Limits the cache of configured mappings from images to their hardened replacements. The cache has one entry for each
-/// upstream that images came from, and an entry takes up to a megabyte.
+/// The maximum number of entries in the cache `GroupUpstreams::exceptions`. Each entry takes up to a megabyte.
 const SOURCES_KEPT_MAX: usize = 32;
 
 /// A repository that may contain the hardened replacement of a pulled image.
@@ -45,9 +44,9 @@ impl Candidate {
 #[derive(Default)]
 pub(super) struct GroupUpstreams {
     views: BTreeMap<UpstreamId, Arc<UpstreamView>>,
-    /// Caches the configured mappings from images to their hardened replacements, keyed by the images' original
-    /// upstream. A value lists each hardened upstream with its mappings. These are prepared for the host names of the
-    /// original upstream.
+    /// A cache of the configured mappings from pulled images to their hardened replacements. The key is the upstream
+    /// that an image was pulled from, because mappings are matched against that upstream's host names. The value lists
+    /// each upstream of hardened images with its mappings.
     exceptions: HashMap<UpstreamId, Vec<(Arc<UpstreamView>, CounterpartExceptions)>>,
 }
 
@@ -66,7 +65,8 @@ impl GroupUpstreams {
         self.views.values().filter(|view| view.upstream.settings.hardened)
     }
 
-    /// Whether the group has so few hardened upstreams that all of them are searched.
+    /// Whether the search for replacements covers all of the group's upstreams of hardened images. It covers at most
+    /// `SEARCHED_MAX`.
     pub(super) fn is_fully_searched(&self) -> bool {
         self.hardened().count() <= SEARCHED_MAX
     }
@@ -88,20 +88,20 @@ impl GroupUpstreams {
         });
         let exception = qualified
             .iter()
-            // If a repository name may be private, it is not matched against another group's mappings to hardened
-            // images. That group could otherwise learn the name letter by letter, by observing which of its mappings
-            // match.
+            // A private repository name must not leak to another group. That group could learn the name letter by
+            // letter, by observing which of its patterns for hardened replacements match. Its patterns are therefore
+            // skipped.
             .filter(|(view, _)| view.other_group.is_none() || !may_be_private)
             .find_map(|(view, exceptions)| Some((view, exceptions.find(&image.repository, image.tag.as_ref())?)));
         let mut candidates: Vec<Candidate> = match exception {
             Some((view, exception)) => exception.counterpart.iter().map(|name| by_exception(view, name)).collect(),
-            // If a repository name may be private, it is not looked up. The request for its tag list would reveal the
-            // name to the hardened upstream.
+            // A possibly private repository name is not searched for at the upstreams of hardened images, because the
+            // request would reveal the name to them.
             None if may_be_private => Vec::new(),
             None => self.by_name(&image.repository),
         };
-        // A pull by digest has no version to compare. It gets a hardened replacement only if a configured mapping names
-        // the replacement's tag.
+        // The tag of a hardened replacement is normally chosen by its similarity to the pulled tag. A pull by digest
+        // has no tag, so a candidate is kept only if the configuration names its tag.
         candidates.retain(|one| (one.tag.is_some() || image.tag.is_some()) && one.allows(one.tag.as_ref()));
         candidates
     }
@@ -112,8 +112,8 @@ impl GroupUpstreams {
             source.url.namespace().is_some_and(|host| host.is_docker_hub() || PUBLIC_HOSTS.contains(&host.as_str()));
         let is_public = (is_official && (source.is_docker_hub() || !source.has_account()))
             || (is_public_host && !source.has_account());
-        // If the setting `owns` restricts an upstream to certain names, all images from it count as private. This also
-        // applies to an upstream that no registry uses any more.
+        // An upstream that is restricted to certain repositories (by its setting `owns`) is assumed to serve private
+        // images, even if its host is public.
         !is_public || !source.owns.patterns().is_empty()
     }
 

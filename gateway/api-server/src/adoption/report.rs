@@ -96,11 +96,12 @@ impl<'a> AdoptionReport<'a> {
         self.count(self.weeks.len() - 1, week);
     }
 
-    /// Adds the refused requests of a week, after the pulls of all weeks. `position` is 0 for the newest week.
+    /// Adds one week's refused requests to the report. Must be called after the pulls of all weeks were added.
+    /// `position` is the week's index, with 0 for the newest week.
     pub async fn add_refused(&mut self, position: usize, mut week: WeekOfPulls) {
-        // The name of a refused image may be private: a rule may exist just to keep it from public upstreams. Searching
-        // for a hardened replacement would reveal the name to an upstream. So only Docker Hub's official images, and
-        // images that were already looked up, stay in the list.
+        // Looking up a hardened replacement sends the image's name to an upstream. A refused image may have a private
+        // name, and the rule may exist precisely to keep that name secret. So only harmless names are kept: Docker
+        // Hub's official images, and names that were already looked up.
         week.pulls.retain(|one| {
             one.image.repository.as_str().starts_with("library/") || self.lookups.contains_key(&one.image)
         });
@@ -200,8 +201,8 @@ impl<'a> AdoptionReport<'a> {
     }
 }
 
-/// Finds the hardened replacement of an image. All candidates are searched for the pulled version before any is
-/// searched for a newer version.
+/// Finds a hardened image that can replace `image`. The first pass searches all candidate repositories for the version
+/// that was pulled. The second pass accepts a newer version.
 fn first_counterpart(lists: &TagLists, image: &PulledImage, candidates: &[Candidate]) -> Lookup {
     let mut lookup = Lookup::Absent;
     for is_newer in [false, true] {
@@ -225,7 +226,8 @@ fn first_counterpart(lists: &TagLists, image: &PulledImage, candidates: &[Candid
                 return Lookup::Found(Counterpart { upstream_id, image, tag: tag.to_string(), is_newer });
             }
         }
-        // If a tag list is unavailable, it might contain the pulled version, so no newer version is proposed.
+        // The second pass, which accepts a newer version, is skipped if a tag list was unavailable. That list might
+        // contain the exact version that was pulled.
         if !matches!(lookup, Lookup::Absent) {
             break;
         }

@@ -1,5 +1,5 @@
-//! Adds two things to each image in the report on hardened images. The first is the registry's rules for that image.
-//! The second is the name of its hardened replacement, in the form that a new rule would use.
+//! Completes the report on the use of hardened (security-minimised) images. For each pulled image, it adds the registry
+//! rules that already apply, and the image name to put into a new `replace` rule.
 
 use roadstead_api::{Adoption, AppliedRule, Counterpart};
 use roadstead_metadata::snapshot::{RegistryView, Snapshot};
@@ -40,9 +40,9 @@ fn applied(rules: &ImageRules, repository: &RepositoryName, tag: Option<&Tag>) -
     })
 }
 
-/// The name by which clients pull the hardened image through this registry, or `None` if there is no such name. The
-/// name includes the upstream's host, because an upstream earlier in the lookup order may have an image of the same
-/// name. The host can be left out for the first upstream.
+/// Returns the name by which clients can pull a hardened image through this virtual registry, or `None` if there is no
+/// such name. The name normally begins with the host of the image's upstream. Without the host, an earlier upstream in
+/// the lookup order could serve a different image of that name.
 fn name_in(view: &RegistryView, Counterpart { upstream_id, image, tag, .. }: &Counterpart) -> Option<String> {
     let id = UpstreamId(*upstream_id);
     let needs_host = view.upstream(id)?.upstream.settings.needs_host();

@@ -1,4 +1,5 @@
-//! The tags of repositories at hardened upstreams: fetched in the background, and cached for hours.
+//! Fetches tag lists from the upstreams that serve hardened (security-minimised) images. The lists are fetched in the
+//! background and cached for hours.
 
 use std::collections::HashMap;
 use std::sync::Arc;

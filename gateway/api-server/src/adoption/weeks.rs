@@ -36,7 +36,8 @@ pub struct WeekOfPulls {
     pub to: Day,
     /// The served pulls or the refused requests, depending on which statistics were queried.
     pub pulls: Vec<AccountPulls>,
-    /// The tags that an account has looked up without a pull, usually because its clients already had the image.
+    /// Requests that only resolved a tag to its digest and downloaded nothing, usually because the client already had
+    /// the image.
     pub lookups: Vec<AccountPulls>,
     /// False if the query hit a limit, or if some pulls were recorded without the name of their image.
     pub is_complete: bool,

@@ -53,7 +53,8 @@ fn listed_group(
         None if call.caller.role == Role::Admin => return Ok(None),
         None => call.caller.group,
     };
-    // The caller's own group is checked too, because some reports, such as the audit log, require the maintainer role.
+    // This check is needed even for the caller's own group, because it also checks the caller's role. For example, the
+    // audit log requires the maintainer role.
     call.authorise(group)?;
     Ok(Some(group))
 }

@@ -8,9 +8,9 @@ use roadstead_proto::configuration::upstream::{Credentials, UpstreamSettings};
 
 use crate::error::ApiError;
 
-/// Whether a change of an upstream's settings would send its stored credentials to another server. A new token host or
-/// cloud role also counts, unless an admin sets it. Other callers may not know the password, so they must not be able
-/// to have it sent elsewhere.
+/// Whether a change of an upstream's settings could send its stored credentials to another server. A caller who does
+/// not know the password could steal it that way. A new address or authentication method always counts. A new token
+/// host or cloud role counts unless an admin sets it.
 pub(super) fn has_moved(before: &UpstreamSettings, after: &UpstreamSettings, by: Role) -> bool {
     let has_new_token_host = after.token_host.is_some() && after.token_host != before.token_host;
     !before.url.is_same_address(&after.url)

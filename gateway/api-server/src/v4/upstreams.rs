@@ -94,8 +94,9 @@ pub(crate) async fn new_settings(call: &SettingsCall, spec: UpstreamSpec) -> Res
     Ok(settings)
 }
 
-/// An upstream password is refused if it contains one of this server's own secrets. Secrets shorter than this are not
-/// checked. A password could contain a short secret by chance, and the refusal would help to guess it.
+/// An upstream's password is refused if it contains one of this server's own secrets, but only secrets of at least this
+/// length are checked. A shorter secret could occur in a password by chance, and the refusals would help an attacker to
+/// guess it.
 const OWN_SECRET_MIN: usize = 16;
 
 /// Whether a password contains a token of this server, its secret key, or one of its `other` secrets.
@@ -106,8 +107,8 @@ pub fn has_own_secret(password: &str, snapshot: &Snapshot, keyring: &Keyring, ot
 }
 
 /// Reads the upstream credentials from an API request. A password is refused if it contains a token or key of this
-/// server, because the upstream would receive it. This can happen by trickery: an attacker may choose the file or
-/// variable from which a client reads the password.
+/// server, because it would be sent to the upstream. An attacker could try this by making an API client read the
+/// password from the wrong file or environment variable.
 pub(super) fn credentials(call: &SettingsCall, fields: &ConnectionFields) -> Result<CredentialParams, ApiError> {
     // `CredentialParams::new` validates the lengths. It runs first, because the lengths bound the cost of searching the
     // password for this server's own secrets.
@@ -122,9 +123,10 @@ pub(super) fn credentials(call: &SettingsCall, fields: &ConnectionFields) -> Res
     Ok(params)
 }
 
-/// Refuses an upstream URL whose IP address the network policy forbids. If a host name resolves to such an address,
-/// only admins get the refusal. Other callers could use it to discover internal host names, because names that do not
-/// resolve are accepted. No request is ever sent to a forbidden address in either case.
+/// Refuses an upstream URL if the network policy forbids its IP address.
+///
+/// For callers other than admins, a URL with a host name is always accepted. A refusal would tell them that this
+/// internal host name exists. The gateway still never connects to a forbidden address.
 pub(crate) async fn permitted(call: &SettingsCall, url: &UpstreamUrl) -> Result<(), ApiError> {
     let checked = on_behalf_of(Some(call.caller.group), call.services.client.check_address(url));
     let Err(error) = checked.await else { return Ok(()) };
@@ -166,9 +168,9 @@ pub(crate) async fn update_upstream(
     let may_claim_names = call.caller.role == Role::Admin || !configuration.is_shared(&upstream);
     let settings = |upstream: &Upstream| {
         let settings = changed(call, &fields, upstream)?;
-        // `owns` and `host_only` decide which image names an upstream serves. If other groups use the upstream, only an
-        // admin may change them, or its owner could take over the image names of those groups. The effective policies
-        // are compared, and not the patterns, because a new address can change what a pattern matches.
+        // The settings `owns` and `host_only` decide which image names an upstream serves. If other groups use the
+        // upstream, only an admin may change them, because the owner could otherwise take over those groups' image
+        // names. A new URL can change what an unchanged `owns` pattern matches, so the resulting policies are compared.
         let owns_others = !settings.shared_policy().owns_the_same(&upstream.settings.shared_policy());
         if !may_claim_names && (owns_others || settings.host_only != upstream.settings.host_only) {
             let field = if owns_others { "owns" } else { "host_only" };
@@ -195,8 +197,9 @@ fn changed(call: &SettingsCall, fields: &UpstreamSpec, upstream: &Upstream) -> R
         CredentialChange::Set(pair) => settings.credentials = Some(pair.seal(keyring)?),
     }
 
-    // This change removes the stored keys. A cloud upstream would then silently sign in with the identity of the
-    // gateway's machine, so the caller must give the credentials again or clear them explicitly.
+    // A change of the upstream's address or sign-in settings (`has_moved`) removes its stored credentials. Without
+    // them, an upstream at a cloud provider would silently sign in as the gateway's machine. To prevent that, the
+    // caller must either repeat the credentials or clear them explicitly.
     if has_moved
         && upstream.settings.credentials.is_some()
         && settings.uses_machine()

@@ -9,13 +9,13 @@ pub enum CacheStatus {
     /// Served from the cache, without a request to the upstream. The first bytes were read from the gateway's local
     /// disk cache.
     Disk,
-    /// From the cache, without a request to the upstream. The copy is older than the configured validity, which is
-    /// extended because the upstream's rate limit is nearly reached.
+    /// Served from the cache, without a request to the upstream. The copy would normally need revalidation by now. That
+    /// is postponed because the upstream's rate limit is nearly used up.
     Stretched,
     /// From the cache, after the upstream confirmed it.
     Revalidated,
-    /// Served from the cache. The upstream was asked for the tag's digest, and the cache already had that manifest
-    /// under another name.
+    /// The upstream was asked only for the tag's digest. The manifest with that digest was already cached, for example
+    /// under another tag, and is served from the cache.
     KnownDigest,
     /// Served from the cache, although the copy is no longer fresh.
     Stale {

@@ -43,10 +43,10 @@ impl ClusterNames {
         Self(names.into())
     }
 
-    /// Returns the clusters that a request has passed through.
+    /// Reads from `CDN-Loop` which clusters a request has passed through, and fails if the request is in a loop.
     ///
-    /// An upstream may be another registry of this cluster, so a request may come back once, directly from this
-    /// cluster. A request that comes back through another cluster is always a loop.
+    /// A cluster may send a request directly to itself once, because one of its registries can be the upstream of
+    /// another. A request that returns by way of another cluster always counts as a loop.
     pub fn passed(&self, headers: &HeaderMap) -> Result<Option<PassedClusters>, LoopDetected> {
         if !headers.contains_key(&CDN_LOOP) {
             return Ok(None);
@@ -54,8 +54,8 @@ impl ClusterNames {
         let lines = headers.get_all(&CDN_LOOP).iter().filter_map(|line| line.to_str().ok());
         let entries = lines.flat_map(|line| line.split(',')).map(|entry| entry.split(';').next().unwrap_or_default());
         // Only the names of Roadstead clusters are forwarded in `CDN-Loop`. Otherwise a client could add the name of
-        // the upstream's CDN. The CDN would then refuse the upstream request as a loop, and fail all clients that share
-        // it.
+        // the upstream's CDN, and that CDN would refuse the request as a loop. All clients waiting for the same
+        // upstream request would then fail.
         let clusters: Vec<&str> = entries.map(str::trim).filter(|name| is_cluster_name(name)).collect();
         let is_own = |name: &&&str| self.0.iter().any(|own| own == **name);
         let returns = clusters.iter().filter(is_own).count();

@@ -41,11 +41,11 @@ pub(crate) fn is_local(head: &Parts) -> bool {
         && !is_from_web_page(&head.headers)
 }
 
-/// The host that a request is addressed to.
+/// Classifies the host name in a request, to defend against DNS rebinding.
 ///
-/// A web page can make its own host name resolve to a loopback address (DNS rebinding). The browser then lets it read the
-/// responses as if they came from its own server, but sends that name as the host. So only names that no other host can
-/// have prove that a program on this machine meant this machine.
+/// In that attack, a web page makes its own host name resolve to a loopback address, so that the browser lets it read
+/// this server's responses. The request still carries the page's host name. A request is therefore trusted as local
+/// only if it names a host that always means this machine, such as `localhost`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RequestedHost {
     /// `localhost`, a loopback address, or the name that a container engine gives to its host.

@@ -99,8 +99,8 @@ pub(super) struct ClientConnection {
     /// The requested [`CloseMode`] as a number, or 0 if the connection is not being closed.
     close_mode: AtomicU8,
     task: AtomicWaker,
-    /// Set if a response body failed and the client cannot detect that, because the body ends with the connection
-    /// (HTTP/1.0 without `Content-Length`).
+    /// Set if a response body without a known length has failed over HTTP/1.0. A normal close of the connection would
+    /// look like the end of a complete body, so the connection must be reset.
     body_failed: AtomicBool,
 }
 
@@ -278,8 +278,8 @@ impl Drop for RunningRequest {
 /// saves an allocation for every response.
 struct RunningBody {
     body: Body,
-    /// Whether the client is authenticated. Authenticated and anonymous clients have separate memory budgets for unread
-    /// response data. `None` if the body limits its own memory use.
+    /// Selects the memory budget that this body's unsent data counts against: the one for authenticated clients, or the
+    /// one for anonymous clients. `None` if the body limits its own memory use.
     counted_for: Option<Authorized>,
     /// The part of the current frame of `body` that has not been sent to the client yet.
     unread: Option<UnreadFrame>,
@@ -287,15 +287,15 @@ struct RunningBody {
     has_begun: bool,
     /// Whether a client can distinguish the end of the body from the end of the connection.
     is_framed: bool,
-    /// The request's shares of the concurrency limits, held until the body ends. `None` for a response that is served
-    /// from memory.
+    /// The request's concurrency slots (like semaphore permits), held until the body ends. `None` for a response that
+    /// is served from memory.
     _slots: Option<RequestSlots>,
 }
 
 impl RunningBody {
-    /// Returns the next piece of the body. Each large frame counts against the memory budget for unsent responses until
-    /// it is sent. hyper polls a body once before it waits for the client, so the first frame is counted even if the
-    /// client reads nothing.
+    /// Returns the next piece of the body. A large frame is split into pieces, and counts against the memory budget for
+    /// unsent responses until all of them are sent. This works even if the client reads nothing, because hyper always
+    /// polls a body at least once.
     fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let mut unread = match (self.unread.take(), &self.counted_for) {
             (Some(unread), _) => unread,
@@ -323,8 +323,8 @@ impl http_body::Body for RunningBody {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let frame = self.poll_piece(cx);
         if frame.is_ready() {
-            // The previous frame has been sent, which counts as progress. The new frame does not count yet, because it
-            // may have to wait until the client reads.
+            // hyper takes another frame only after it has sent the previous one, so this counts as progress of the
+            // connection. The first frame does not count, because nothing has been sent before it.
             if self.has_begun {
                 self.running.connection.progress.fetch_add(1, Ordering::Relaxed);
             }

@@ -26,8 +26,8 @@ const STALLED_MAX: Duration = Duration::from_mins(15);
 pub(super) struct OpenConnections {
     /// The connections, from the oldest to the newest.
     all: Vec<OpenConnection>,
-    /// An upper bound on the connections without an authorized request: their last exact count, plus all connections
-    /// accepted since.
+    /// An upper bound on the number of connections that have never had an authorized request. It is the result of the
+    /// last exact count, plus one for each connection accepted since.
     unidentified: usize,
 }
 
@@ -104,8 +104,9 @@ impl OpenConnections {
         for open in &mut self.all {
             let quiet_since = open.check_progress(now);
             let since = if !open.connection.authorized().is_set() {
-                // A connection without an authorized request counts as idle since it was accepted. Otherwise a client
-                // without credentials could keep it busy for ever, by not reading responses or by resetting requests.
+                // A connection that has never had an authorized request counts as idle from the moment it was accepted.
+                // Otherwise a client without credentials could make it look busy for ever, by not reading responses or
+                // by resetting requests.
                 open.accepted
             } else if open.connection.is_idle() {
                 quiet_since

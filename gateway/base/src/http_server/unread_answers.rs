@@ -20,9 +20,9 @@ use crate::telemetry::log_limit::LogLimit;
 
 /// The size of one [`UnreadAnswers`] budget, in bytes. It limits the response data that clients have not read yet.
 const UNREAD_MAX: usize = 64 * 1024 * 1024;
-/// Large responses are sent in pieces of this size. Smaller responses are exempt from the memory budget for responses
-/// that clients have not read yet. The exemption covers nearly all manifests, and is bounded because a connection has
-/// at most a hundred concurrent responses.
+/// Large responses are sent in pieces of this size, and their unsent data counts against a memory budget. Smaller
+/// responses, which include nearly all manifests, are not counted. They cannot use much memory, because a connection
+/// has at most a hundred responses at once.
 const PIECE_BYTES: usize = 16 * 1024;
 /// If a connection has had no authorized request, responses are sent in pieces of this size. Other connections use
 /// `PIECE_BYTES`.
@@ -128,8 +128,8 @@ impl HeldContents {
 #[error("the client did not read its answer, and the memory was needed for others")]
 pub(super) struct EndedUnread;
 
-/// A large frame of a response. It does not own its bytes but looks them up in the budget, so that they can be freed
-/// even while hyper does not poll the body.
+/// A large response frame that the client has not read completely. The shared memory budget owns the bytes, and this
+/// value only refers to them. The budget can therefore free the bytes even while hyper is not polling the body.
 pub(super) struct UnreadFrame {
     answers: UnreadAnswers,
     range: MemoryRange,

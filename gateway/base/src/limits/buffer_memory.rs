@@ -1,7 +1,10 @@
-//! Memory for data that is read completely before it is used: manifests, lists and tokens of upstreams, and request
-//! bodies of clients. All of it shares one budget. Each group or client may use as much as is still free, and at most a
-//! quarter of the total. So an upstream that stalls its responses exhausts only the share of its own group. Responses
-//! that clients have not read yet have a separate budget, in `http_server`.
+//! A shared memory budget for data that is read completely before it is used: manifests, lists and tokens from
+//! upstreams, and request bodies from clients.
+//!
+//! One group or client may hold no more memory than is still free, and at most a quarter of the total. An upstream that
+//! stalls its responses can therefore exhaust only its own group's share.
+//!
+//! Responses that clients have not read yet have a separate budget, in `http_server`.
 
 use std::collections::HashMap;
 use std::mem::discriminant;
@@ -102,7 +105,8 @@ impl Buffer {
         Self { buffers: Arc::clone(buffers), owner, bytes: Vec::new() }
     }
 
-    /// Returns the limit on concurrent requests that are waiting for their body, and this buffer's key in that limit.
+    /// Returns the concurrency limit for requests whose body is still arriving, and the key under which this buffer's
+    /// request counts in that limit.
     pub fn pending(&self) -> (ConcurrencyLimits<BufferOwner>, BufferOwner) {
         match self.owner {
             BufferOwner::Group(_) => (self.buffers.pending_bodies.clone(), self.owner),

@@ -1,9 +1,8 @@
 //! Concurrency limits that are shared fairly between keys, such as upstreams, groups or clients. A slot is the
 //! equivalent of a semaphore permit.
 //!
-//! Each key may hold twice as many slots as are free. So a key that keeps all of its slots leaves a third of the total
-//! to the others, two such keys leave a fifth, and a new key always finds some. Released slots go to the waiting keys
-//! in turn.
+//! A key may hold at most twice as many slots as are still free. With 90 slots, one busy key gets 60, and two busy keys
+//! that start together get 36 each. This leaves slots for new keys. Released slots go to the waiting keys in turn.
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
@@ -37,8 +36,8 @@ pub struct Requester {
     pub client: ClientKey,
     /// The virtual registry to which the statistics attribute this work. It has no effect on limits.
     pub registry: Option<RegistryId>,
-    /// The client request's shares of the concurrency limits. Work that continues after the client has disconnected
-    /// still holds them.
+    /// The concurrency slots (like semaphore permits) of the client's request. If the work continues after the client
+    /// has disconnected, it keeps these slots occupied.
     pub slots: Option<RequestSlots>,
 }
 
@@ -62,8 +61,8 @@ impl Requester {
         Self { group, client: ClientKey::Background, registry: None, slots: None }
     }
 
-    /// Returns a copy that holds no concurrency slots, for use as the key of a queue. A queue may keep its key after
-    /// the request has ended, and the slots must be free by then.
+    /// Returns a copy without the request's concurrency slots, for use as a key in a queue. A queue may keep a key
+    /// after the request has ended, and would then keep the slots from being released.
     pub fn key(&self) -> Self {
         Self { slots: None, ..self.clone() }
     }
@@ -75,8 +74,8 @@ impl Requester {
 #[derive(Debug, Clone)]
 pub struct Requesters(Arc<watch::Sender<Vec<Requester>>>);
 
-/// Several clients can wait for one shared piece of work, such as a download. At most this many of them queue at the
-/// concurrency limit. That is enough, because the work starts as soon as any one is admitted.
+/// The maximum number of clients that queue for a concurrency slot on behalf of one shared piece of work, such as a
+/// download. More are not needed, because the work starts as soon as any one of them gets a slot.
 const REQUESTERS_MAX: usize = 64;
 
 impl Requesters {
@@ -300,9 +299,9 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> ConcurrencyLimits<K> {
     }
 }
 
-/// Limits concurrent upstream requests, fairly between groups, between the sources of each group, and between the
-/// clients of each source. A source is an account at an upstream registry. A source that stalls blocks neither other
-/// groups nor the other sources of its group.
+/// Limits concurrent requests to upstreams. The limit is shared fairly at three levels: between groups, between a
+/// group's sources, and between a source's clients. A source is an account at an upstream registry. A stalled source
+/// therefore blocks neither other sources nor other groups.
 #[derive(Debug)]
 pub struct SourceLimits {
     per_group: usize,
@@ -319,8 +318,8 @@ pub struct SourceLimits {
 struct GroupShares {
     /// One client may use at most two thirds of the group's concurrent upstream requests, summed over all upstreams.
     clients: ConcurrencyLimits<ClientKey>,
-    /// Shares the group's concurrent requests between pairs of client and upstream account, so that a client's requests
-    /// to a slow upstream do not block its requests to another one.
+    /// Divides the group's limit on concurrent requests fairly among (client, upstream account) pairs. A client's
+    /// requests to a slow upstream then do not block its requests to other upstreams.
     sources: ConcurrencyLimits<(ClientKey, SourceId)>,
 }
 
@@ -334,8 +333,9 @@ pub struct SourceSlot {
 }
 
 impl SourceLimits {
-    /// Allows `total` concurrent requests overall, and at most `per_group` for one group. For each upstream account,
-    /// one client may have `of_a_client` requests, and all clients of a group together 1.5 times as many.
+    /// Allows `total` concurrent requests overall, and at most `per_group` for one group. One client may have
+    /// `of_a_client` concurrent requests to one upstream account. A whole group may have 1.5 times `of_a_client` to
+    /// that account.
     pub fn new(total: usize, per_group: usize, of_a_client: usize) -> Self {
         let groups = ConcurrencyLimits::new(total, per_group);
         Self { per_group, of_a_client, groups, shares: Mutex::default(), clients: Mutex::default() }

@@ -1,10 +1,10 @@
-//! A bounded in-memory cache for keys and values of any type.
+//! A bounded in-memory cache for keys and values of any type, built on `quick_cache`.
 //!
-//! The library's cache is generic, and its code is compiled again for each pair of types: with sixteen pairs that was
-//! 40 % of this crate's compile time. So all caches use one instance, which maps the hash of a key to an entry of any
-//! type. An entry contains its key. Of two keys with the same hash, only the one that was inserted last is found.
+//! `quick_cache` is compiled again for each pair of key and value types, which once took 40 % of this crate's compile
+//! time. All caches therefore use the same types: the hash of the key, and a type-erased entry with the key and the
+//! value. If two keys have the same hash, the later one replaces the earlier one.
 //!
-//! A warm pull looks up five keys. moka, which the blob store uses, takes five times as long for a lookup.
+//! moka is not used here, because its lookups take five times as long, and a cached pull needs five of them.
 
 use std::any::Any;
 use std::convert::Infallible;

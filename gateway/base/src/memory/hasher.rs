@@ -1,5 +1,5 @@
-//! Fast hashes of keys. The seed comes from the operating system, once per process, so clients cannot choose names that
-//! collide. A simulation controls that randomness and stays reproducible.
+//! A fast hasher for the keys of in-memory maps. Each process gets a random seed from the operating system, so clients
+//! cannot choose names that collide. The simulation tests replace that source of randomness, so they stay reproducible.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;

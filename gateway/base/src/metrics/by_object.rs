@@ -26,7 +26,8 @@ pub struct Family {
     pub instrument: Instrument,
     /// The metric's label names, apart from those that name the upstream or registry.
     pub labels: &'static [&'static str],
-    /// The label values of the series that are exported as zero once an upstream or registry is first used.
+    /// The series that start at zero, given by their label values. They are exported as soon as an upstream or registry
+    /// is first used.
     pub initial: &'static [LabelValues],
 }
 
@@ -66,7 +67,8 @@ struct Series {
 #[derive(Debug, Clone)]
 struct ObjectSeries {
     label: Arc<Label>,
-    /// For an upstream: its address and account. Its gauges are removed when these change.
+    /// The upstream's address and account, or `None` for a registry. The upstream's gauges are removed when this value
+    /// changes.
     source: Option<SourceId>,
     /// The series, keyed by metric name and label values.
     series: HashMap<(&'static str, LabelValues), Series>,

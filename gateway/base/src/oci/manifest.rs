@@ -53,8 +53,9 @@ fn descriptor(text: &RawValue, kind: ContentKind) -> Option<Descriptor> {
     Some(Descriptor { digest, size: child.size, media_type, kind })
 }
 
-/// The descriptors of a manifest that the metadata records: the valid ones, and at most [`DESCRIPTORS_PER_MANIFEST`].
-/// Children beyond that limit can still be pulled, but the metadata does not record which upstream refers to them.
+/// Returns the descriptors of the manifests and blobs that a manifest refers to, for the metadata store. Invalid
+/// descriptors are skipped, and at most [`DESCRIPTORS_PER_MANIFEST`] are returned. Content beyond that limit can still
+/// be pulled, but the cache does not know in advance which upstream has it.
 pub fn children(bytes: &[u8]) -> Vec<Descriptor> {
     let Ok(outline) = serde_json::from_slice::<ManifestOutline<'_>>(bytes) else { return Vec::new() };
     let manifests =

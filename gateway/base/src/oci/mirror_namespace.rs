@@ -6,10 +6,11 @@ use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::namespace::Namespace;
 
-/// Maps each namespace (a registry host such as `docker.io`) to the upstream that serves it. An upstream of `group`
-/// matches by its setting `stands_for`, else by its name, else by the host of its URL. Ties go to the first in lookup
-/// order. Upstreams of other groups come last, in lookup order, and are never matched by name. The caller must convert
-/// these with [`Upstream::used_by`] first.
+/// Maps each registry host, such as `docker.io`, to the upstream that serves it.
+///
+/// The upstreams of `group` are preferred. They match a host by their setting `stands_for`, else by their name, else by
+/// their URL. Upstreams of other groups match only by `stands_for` or URL, and the caller must convert them with
+/// [`Upstream::used_by`] first. If several upstreams match equally well, the first in `upstreams` wins.
 pub fn by_namespace<'a>(
     group: GroupId,
     upstreams: impl Iterator<Item = &'a Upstream> + Clone,

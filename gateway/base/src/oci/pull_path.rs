@@ -24,7 +24,8 @@ pub const NO_REGISTRY: RegistryId = RegistryId(u64::MAX);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NoRegistryId;
 
-/// A repository and its virtual registry. Without a registry, the gateway's default registry for mirrors is meant.
+/// A repository and its virtual registry. If `registry` is `None`, the gateway uses the registry that is configured for
+/// mirror requests.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct RepositoryAddress {
     pub registry: Option<RegistryId>,
@@ -65,13 +66,16 @@ impl Prefixes {
         self.0.get(prefix).copied()
     }
 
-    /// Splits a name such as `ci/library/alpine` into the virtual registry with the prefix `ci` and the repository.
-    /// `None` if the first segment is not a prefix. `mirrored` is the `ns` parameter of a request to a mirror. If it is
-    /// set, the first segment counts as a prefix only if the whole name cannot be a repository at that host.
+    /// Splits a name such as `ci/library/alpine` into the virtual registry with the prefix `ci`, and the repository
+    /// `library/alpine`. Returns `None` if the first segment is not a registry's prefix.
+    ///
+    /// `mirrored` is the host in the request's `?ns=` parameter, if any. The name is not split if, as a whole, it could
+    /// be a repository at that host.
     pub fn split(&self, name: &RepositoryName, mirrored: Option<&Namespace>) -> Option<RepositoryAddress> {
         let (prefix, rest) = name.as_str().split_once('/')?;
-        // The first segment is certainly a registry prefix in two cases. The name has three or more segments although
-        // Docker Hub's repositories have two, or the second segment is the host itself.
+        // Whether the name cannot be a real repository at `host`, so that its first segment must be a registry prefix.
+        // At Docker Hub, this holds for a name with more than two segments. At other hosts, it holds if the second
+        // segment repeats the host, as in `ci/quay.io/org/app`.
         let is_unmistakable = |host: &Namespace| {
             rest.split_once('/').is_some_and(|(next, _)| host.is_docker_hub() || next == host.as_str())
         };

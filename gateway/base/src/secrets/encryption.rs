@@ -132,8 +132,8 @@ impl Keyring {
         Secret::new(self.keys().map(|key| encode_hex(&key.bytes)).collect::<Vec<_>>().join("\n"))
     }
 
-    /// The names of this cluster in the `CDN-Loop` header, one derived from each key. They reveal nothing about the
-    /// keys.
+    /// Returns the names by which this cluster recognises its own requests in the `CDN-Loop` header. One name is
+    /// derived from each secret key, in a way that does not reveal the key.
     pub fn cluster_names(&self) -> ClusterNames {
         let name = |id: [u8; 32]| format!("{CLUSTER_NAME_PREFIX}{}", encode_hex(&id[..8]));
         ClusterNames::new(self.derived("roadstead cluster name v1").into_iter().map(name).collect())

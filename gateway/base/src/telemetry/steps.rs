@@ -12,7 +12,7 @@ const MAY_ANSWER: &str = "may answer:";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Topic {
     Access,
-    /// The rules, and the upstreams that may answer.
+    /// How the rules applied to the pull, and which upstreams could be asked for the image.
     Routing,
     Cache,
     Fetch,

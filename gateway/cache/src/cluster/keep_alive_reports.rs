@@ -1,11 +1,11 @@
-//! The status reports that gateways exchange through the raft leader with each keep-alive. A report has the gateway's
-//! load, the circuit breaker state of upstreams, successful sign-ins, current failures, and images that upstreams have
-//! deleted.
+//! The status reports that gateways exchange through the raft leader with each keep-alive. A report contains the
+//! gateway's load and what it knows about upstreams: circuit breaker states, successful sign-ins, current failures, and
+//! deleted images.
 //!
 //! No pull waits for these reports. Without them, each gateway relies on its own observations.
 //!
-//! The leader keeps the reports in memory only, so a change of leader loses one second of reports. Times in a report
-//! are relative to when it was sent, so that a gateway gets its own report back unchanged.
+//! The leader keeps the reports only in memory, so a change of leader loses one second of reports. Times in a report
+//! are relative to when it was sent. A gateway can therefore restore the exact times when its own report comes back.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,12 +26,12 @@ use crate::metadata_cache::MetadataCache;
 use crate::metrics::CacheMetrics;
 use crate::stored_objects::StoredObjects;
 
-/// When an upstream asks one gateway to pause, the other gateways pause too, and wait at least this much longer. The
-/// time covers two keep-alives, so that they learn the result of the first gateway's next request before they send
-/// their own.
+/// If an upstream tells one gateway to back off, the other gateways back off too, for at least this much longer. The
+/// first gateway thus retries alone. This time covers two keep-alives, which is enough for the result of that retry to
+/// reach the others.
 const BREAKER_STAGGER: Duration = Duration::from_secs(2);
-/// The range of an extra, per-gateway delay before a paused upstream is retried, so that not all gateways retry at
-/// once. With ten gateways, the upstream gets about three requests a second.
+/// After an upstream has asked for a pause, each gateway waits for a different extra time of up to this length, so that
+/// they do not all retry at once. Ten gateways then send about three retries a second.
 const BREAKER_STAGGER_SPREAD: Duration = Duration::from_secs(3);
 
 /// Builds this gateway's status report for each keep-alive, and applies the other gateways' reports from the response.

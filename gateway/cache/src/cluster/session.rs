@@ -29,10 +29,11 @@ pub struct Session {
     registration: Registration,
     /// The gateways of the cluster and their reports, as of the last keep-alive.
     fleet: ArcSwap<Fleet>,
-    /// Set while the metadata store is unavailable. Only the first pull of an outage then waits for its request for a
-    /// download lease to fail, and later pulls skip that request.
+    /// Set while the metadata store is unavailable. Pulls then do not ask it for a download lease, so only the first
+    /// pull of an outage has to wait for that request to fail.
     is_unavailable: AtomicBool,
-    /// Generates the random part of the key for an object that is stored while no download lease can be acquired.
+    /// Generates a random number that makes an object's key unique. It is used while the metadata store is unavailable,
+    /// and so cannot supply the usual number from a download lease.
     random: fn() -> u64,
     /// Notified when the metadata becomes available again.
     recovered: Notify,
@@ -138,8 +139,10 @@ impl Session {
     }
 
     /// Tries to acquire the lease (the exclusive right to download) for `key`. The download's result will be recorded
-    /// as `entry`. A caller that then checks whether an earlier holder has stored the content must use a linearizable
-    /// read. A local read could miss that result and cause a second download.
+    /// as `entry`.
+    ///
+    /// The previous holder of the lease may have just stored the content. To check for that, the caller must use a
+    /// linearizable read, because a stale read would cause a second download.
     pub async fn acquire(
         self: &Arc<Self>,
         key: LeaseKey,
@@ -240,9 +243,9 @@ impl Session {
         self.is_unavailable.load(Ordering::Relaxed)
     }
 
-    /// Generates the token for the key of an object that is stored without a download lease. The token normally comes
-    /// from the lease. A random one lets a blob be stored while the metadata store has no quorum, and be recorded
-    /// later.
+    /// Generates a random token to make an object's key unique. That token normally comes from the download lease, but
+    /// no leases are granted while the metadata store has no quorum. With a random token, the blob can be stored now
+    /// and recorded in the metadata later.
     pub fn provisional_token(&self) -> FencingToken {
         FencingToken::provisional((self.random)())
     }
@@ -346,8 +349,8 @@ impl HeldLease {
         let mut attempt = 0;
         loop {
             match self.session.leases.complete(completion.clone()).await {
-                // Retries temporary errors. If an earlier attempt succeeded and only its response was lost, the retry
-                // may fail with "lease lost".
+                // Retries after a temporary error. The failed attempt may in fact have succeeded and released the
+                // lease. The retry can then fail with `LeaseLost`.
                 Err(error) if attempt + 1 < COMPLETE_ATTEMPTS && error.code().is_retryable() => {
                     tokio::time::sleep(COMPLETE_PAUSE * 2u32.pow(attempt)).await;
                     attempt += 1;

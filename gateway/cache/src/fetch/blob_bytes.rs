@@ -105,10 +105,11 @@ impl BlobSource {
         })
     }
 
-    /// Creates a source that reads a running download. Waits until the response headers can be sent, which is normally
-    /// when the upstream has answered. If a manifest states the blob's size, the wait ends after `timeouts.headers`,
-    /// and a later failure aborts the body. Without a size, the request fails after `timeouts.answer`, because clients
-    /// do not wait for ever for headers.
+    /// Creates a source that reads a running download. This waits for the upstream's answer, so that the client's
+    /// response headers can state the blob's size.
+    ///
+    /// If a manifest already states the size, the wait ends successfully after `timeouts.headers`. A later failure of
+    /// the download then aborts the response body. If the size is unknown, this fails after `timeouts.answer`.
     pub(super) async fn of_download(
         objects: &Arc<StoredObjects>,
         target: &BlobTarget,
@@ -122,8 +123,9 @@ impl BlobSource {
         let size = match (state, target.size) {
             (Err(_), Some(promised)) => Some(promised),
             (Err(_), None) => return Err(upstream_fault(&target.view, UpstreamFault::timeout(timeout))),
-            // A manifest may state a wrong size, so the upstream's size and the digest take precedence. If the upstream
-            // states no size, the manifest's size tells an HTTP/1.0 client where the body ends.
+            // The size that the upstream states is preferred, because a manifest may state a wrong one. The manifest's
+            // size (`promised`) is the fallback, because an HTTP/1.0 client needs a `Content-Length` to know where the
+            // body ends.
             (Ok(DownloadState::Receiving { size }), promised) => size.or(promised),
             (Ok(DownloadState::Verified { size }), _) => Some(size),
             (Ok(DownloadState::AlreadyStored(content)), _) => {
@@ -161,8 +163,8 @@ impl BlobSource {
         }
     }
 
-    /// The stored object that this value protects from deletion. For a download, that object holds the downloaded
-    /// bytes, if they were stored.
+    /// Returns the key of the stored object that cannot be deleted while this source exists. If the source is a
+    /// download, this is the object in which the download was stored, if any.
     pub(super) fn kept_object(&self) -> Option<ObjectKey> {
         match &self.origin {
             ByteOrigin::Stored(location, _) => Some(location.key),
@@ -170,7 +172,7 @@ impl BlobSource {
         }
     }
 
-    /// Whether this is a download that ended without bytes, because another gateway has stored the blob.
+    /// Whether this source is a download that was stopped because another gateway has stored the blob in the meantime.
     pub(super) fn is_stored_meanwhile(&self) -> bool {
         matches!(&self.origin, ByteOrigin::Download(download, ..) if download.is_already_stored())
     }

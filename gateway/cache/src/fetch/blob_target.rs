@@ -50,16 +50,16 @@ impl BlobTarget {
         RequestKey { entry: self.entry(), kind: ContentKind::Blob, is_named: self.size.is_some() }
     }
 
-    /// The upstream address and account that this request downloads from. Requests with the same value and the same
-    /// digest share one download.
+    /// Returns the upstream address and account that this request downloads from. Requests with the same value and the
+    /// same digest share one download.
     ///
-    /// If upstreams form a loop, a request of this cluster's own download can arrive here again. It must not join that
-    /// download, which would then wait for itself. Such requests get a different value, so they share downloads only
-    /// with each other. A request that comes back a second time is refused.
+    /// If an upstream points back at this cluster, a download sends its request to the cluster itself. That request
+    /// must not join the download, which would then wait for itself. It therefore gets a different value.
     pub(super) fn source(&self) -> SourceId {
         let mut source = self.view.upstream.settings.content_source();
         if loop_detection::passed_clusters().is_some_and(|passed| passed.has_returned) {
-            // The URL of a real upstream never has a fragment, so the suffix cannot collide with another upstream.
+            // The suffix `#returned` keeps a request that this cluster sent to itself from joining the download that
+            // sent it. The result cannot equal the URL of a real upstream, because those never have a fragment.
             source.base = Base::from_stored(format!("{}#returned", source.base.as_str()));
         }
         source

@@ -112,8 +112,8 @@ impl ClientBody {
                 }
                 SourceItem::Bytes(None) => return None,
                 SourceItem::Bytes(Some(Err(BodyFailure::Download(FetchError::Upstream { fault, .. })))) => {
-                    // The failure names the upstream that started the download, which may belong to another group. The
-                    // client is shown the name of its own upstream instead.
+                    // A shared download may have been started through another group's upstream, whose name this client
+                    // must not see. The name in the error is therefore replaced with that of the client's own upstream.
                     let own = permit.registry().upstream(self.upstream);
                     let upstream = own.map(|view| view.upstream.settings.name.clone()).unwrap_or_default();
                     Some(FetchError::Upstream { upstream, fault }.into())
@@ -146,8 +146,8 @@ impl ClientBody {
         opened.map(drop).map_err(|_| failure.unwrap_or(BodyFailure::Download(FetchError::Abandoned)))
     }
 
-    /// Opens `source`, or looks the blob up if it is `None`. If a stored object is unreadable, this looks for another
-    /// copy or starts a download. No other code retries for that reason.
+    /// Opens `source`, or first looks the blob up if `source` is `None`. If a stored object is unreadable, this retries
+    /// with another copy or a new download. It is the only place that retries after an unreadable object.
     async fn continue_from(
         &mut self,
         mut source: Option<BlobSource>,

@@ -32,7 +32,8 @@ use crate::stored_objects::StoredObjects;
 /// Whether a repository may read bytes that were downloaded for another one.
 pub(super) enum Admission {
     Admitted,
-    /// The repository may have the blob, but only a download of its own can prove that.
+    /// The bytes may not be shared. The blob has to be downloaded again from this repository, to prove that the
+    /// repository really has it.
     MustDownload,
     NotHere(UpstreamMiss),
 }
@@ -89,8 +90,8 @@ impl ContentAccessChecker {
             UpstreamAnswer::NotHere(miss) => return Admission::NotHere(miss),
         };
         if download.size().is_none() {
-            // Waits until the running download has its response headers, to compare its size with the size that this
-            // repository's upstream has stated.
+            // The running download's size is not known yet, so this waits for its response headers. That size is then
+            // compared with the one that this repository's upstream has confirmed.
             drop(tokio::time::timeout(self.answer_timeout, download.answered()).await);
         }
         // If the download's size differs from the size that this repository's upstream has confirmed, its bytes must
@@ -109,8 +110,8 @@ impl ContentAccessChecker {
     /// download and this gateway's in-memory metadata, and records which other repositories may use the blob.
     pub(super) async fn stored(&self, download: &Download, content: AccessibleContent) {
         if let Some(location) = content.location {
-            // Keeps the object from being deleted. Slow clients are still reading the download's temporary file, which
-            // has become this object.
+            // The download's temporary file has become the stored object, and slow clients may still be reading that
+            // file. This protects the object from deletion until they finish.
             download.spool().keep(self.objects.hold(location.key));
             download.set_storage_result(StorageResult::Stored(location));
         }

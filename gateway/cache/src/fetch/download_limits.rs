@@ -15,8 +15,9 @@ const DOWNLOADS_MAX: usize = 256;
 #[derive(Debug)]
 pub(super) struct DownloadLimits {
     leads: SourceLimits,
-    /// Limits the downloads that this gateway streams from other gateways. Downloads from upstreams have a separate
-    /// limit. With a common one, two gateways could deadlock by each using all of it to wait for the other.
+    /// Limits the downloads that this gateway streams from other gateways. This is separate from the limit on downloads
+    /// from upstreams. With a single limit, two gateways could deadlock: each could fill all its slots with downloads
+    /// that wait for the other.
     follows: SourceLimits,
     /// The number of downloads that are running or waiting for the concurrency limit.
     running: watch::Sender<usize>,
@@ -29,7 +30,7 @@ pub(super) struct DownloadSlot {
     _running: RunningDownload,
 }
 
-/// Maximum number of concurrent downloads per group.
+/// Maximum number of concurrent downloads from upstreams for one group (tenant).
 const DOWNLOADS_OF_A_GROUP_MAX: usize = 160;
 
 /// Counts a download until dropped.
@@ -51,15 +52,17 @@ impl Drop for RunningDownload {
 impl DownloadLimits {
     pub(super) fn new() -> Self {
         let leads = SourceLimits::new(DOWNLOADS_MAX, DOWNLOADS_OF_A_GROUP_MAX, limits::DOWNLOADS_OF_A_SOURCE_MAX);
-        // Streaming from other gateways has no stricter limit per group or per upstream. Several gateways may each be
-        // downloading as much as their own limits allow from the same upstream, and this gateway may need all of it.
+        // When this gateway streams blobs from other gateways, a single group (tenant) or upstream may use all slots.
+        // The other gateways already apply the stricter limits, each for itself, and this gateway may need the blobs of
+        // all of them at once.
         let follows = SourceLimits::new(DOWNLOADS_MAX, DOWNLOADS_MAX, DOWNLOADS_MAX);
         Self { leads, follows, running: watch::Sender::new(0) }
     }
 
-    /// Waits until the concurrency limits allow a download from the upstream account `source`. All clients that want
-    /// the blob queue, and the download starts when the first of them is admitted. So one client's or group's stalled
-    /// downloads do not delay a blob that others request too.
+    /// Waits until the concurrency limits allow a download from the upstream account `source`.
+    ///
+    /// Every client in `requesters` waits for a slot under its own limits, and the first slot to become free is used.
+    /// So a client that has reached its limit does not delay a blob that other clients want too.
     pub(super) async fn lead(&self, requesters: &Requesters, source: &SourceId) -> DownloadSlot {
         self.take(&self.leads, requesters, source).await
     }

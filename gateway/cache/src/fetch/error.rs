@@ -11,7 +11,7 @@ use roadstead_upstream::error::{UpstreamDenial, UpstreamFault};
 
 use super::spool::SpoolError;
 
-/// Adds the display name of the upstream to its fault.
+/// Wraps `fault` in a `FetchError` that names the upstream.
 pub(crate) fn upstream_fault(view: &UpstreamView, fault: UpstreamFault) -> FetchError {
     FetchError::Upstream { upstream: view.upstream.settings.name.clone(), fault }
 }
@@ -30,8 +30,9 @@ pub enum FetchError {
         /// Display name of the upstream.
         upstream: String,
     },
-    /// An upstream does not have the tag. It may have served the tag before, but the metadata store is unavailable to
-    /// check that. Later upstreams in the lookup order are not asked, so that they cannot take over the name.
+    /// An upstream does not have the tag, and the gateway cannot check whether it had the tag before, because the
+    /// metadata store is unavailable. The next upstreams are not asked, because they could serve a different image
+    /// under a name that clients already use.
     #[error(
         "upstream `{upstream}` does not have it now, and the metadata does not answer whether it delivered it before; no upstream below it is asked until then"
     )]
@@ -113,8 +114,8 @@ impl FetchError {
         }
     }
 
-    /// Whether the upstream answered `508 Loop Detected`. That depends on the path that the request took, and says
-    /// nothing about the content.
+    /// Whether the upstream answered `508 Loop Detected`. This status is caused by the chain of proxies that one
+    /// request has passed through, so it does not show whether the upstream has the content.
     pub(crate) fn is_loop(&self) -> bool {
         self.denial().is_some_and(|denial| denial.status == http::StatusCode::LOOP_DETECTED)
     }
@@ -129,8 +130,8 @@ impl FetchError {
         }
     }
 
-    /// Whether a later attempt is likely to succeed. False if the error is the upstream's normal answer to this
-    /// request, even if that answer is unusual.
+    /// Whether a later attempt is likely to succeed, as after a 503. False if the upstream would probably give the same
+    /// answer again, as after a 404 or a 500.
     pub(crate) fn is_temporary(&self) -> bool {
         match self {
             Self::Upstream { fault: UpstreamFault::Status { status, .. }, .. } => matches!(status.as_u16(), 502..=504),

@@ -153,16 +153,19 @@ impl RunningDownloads {
         if self.running.lock().contains_key(&key(target, SharedBy::Region)) {
             return None;
         }
-        // The prefetch's reader is dropped at once, so that the download never waits for it.
+        // `joined` includes a reader of the downloaded bytes, which a prefetch does not need. The reader is dropped on
+        // return, so that the download never waits for it.
         let joined =
             self.join_or_start(target, DownloadPriority::prefetch(size), SharedBy::Region, unreadable, false).ok()?;
         joined.is_first.then_some(joined.download)
     }
 
-    /// Joins the running download of the blob `target`, or starts one. A client that joins a prefetch turns it into a
-    /// client download. `has_copy` means that another region stores the blob, so the download starts even if the
-    /// upstream's circuit breaker is open. `unreadable` identifies a missing or damaged stored copy, which the download
-    /// replaces.
+    /// Joins the running download of the blob `target`, or starts one. If a client joins a prefetch, the prefetch
+    /// becomes a normal download.
+    ///
+    /// `has_copy` is true if another region stores the blob. The download then starts even if the upstream's circuit
+    /// breaker is open. `unreadable` is set if the blob's stored copy is missing or damaged, and identifies that copy
+    /// so that the download can replace it.
     pub(super) fn join_or_start(
         self: &Arc<Self>,
         target: &BlobTarget,
@@ -201,9 +204,9 @@ impl RunningDownloads {
                 trace::step(|| fault.step(&view.upstream.settings.name));
                 return Err(upstream_fault(view, fault));
             }
-            // Only one download of a blob can hold the cluster-wide lease. If `current` is set, a download is already
-            // running that this request cannot join: its first bytes are gone, or this repository may not read it. The
-            // new download then runs without a lease.
+            // Only one download of a blob can hold the lease (the exclusive right to download and store the blob). So
+            // the new download does not ask for it if another one is running here (`current`). That happens when this
+            // request could not join the other download, for example because its first bytes were already discarded.
             let asks_for_lease = current.is_none() && shared_by == SharedBy::Region;
             let state = if asks_for_lease { State::AcquireLease } else { State::Lead(Coordination::Uncoordinated) };
             let download = Arc::new(Download::new(
@@ -254,8 +257,8 @@ impl RunningDownloads {
         }
     }
 
-    /// Records that a repository may use a blob that was stored for another repository. Called after the repository has
-    /// downloaded the blob separately, which proves that it contains the blob. The bytes are not stored a second time.
+    /// Records in the metadata that the repository of `download` may use a blob that was stored for another repository.
+    /// The finished download proves that this repository contains the blob too. The bytes are not stored a second time.
     async fn record_access(&self, download: &Download) {
         let Some(began) = download.began().filter(|_| !download.has_no_bytes()) else { return };
         let reader = AdmittedReader { target: download.target().clone(), began };

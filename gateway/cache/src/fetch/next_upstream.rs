@@ -61,9 +61,11 @@ pub(crate) fn may_be_skipped(view: &UpstreamView) -> bool {
     view.upstream.settings.on_error == OnError::Next
 }
 
-/// Decides whether the next upstream may be asked after the upstream at `position` has answered "not found". Returns an
-/// error if that upstream has served the name in the past, or if this cannot be checked. Otherwise a later upstream
-/// could take over the name with a different image.
+/// Decides whether the next upstream may be asked after the upstream at `position` has answered "not found".
+///
+/// Returns an error if the upstream at `position` has served this name in the past, or if that cannot be checked. The
+/// error ends the search, so that a later upstream cannot serve a different image under a name that clients already
+/// use.
 pub(crate) async fn unless_fetched_before<T>(
     upstreams: &[Arc<UpstreamView>],
     position: usize,

@@ -124,8 +124,8 @@ async fn send_events(
             return Some(Pb::NotHere(wire::not_here_to(not_here, target.view.upstream.id, &target.repository)));
         }
         DownloadState::Failed(failure) => return wire::failure_to(&failure).map(Pb::Failed),
-        // There are no bytes to relay. The other gateway asks for the lease again, and learns from the response where
-        // the blob is stored.
+        // This gateway downloads nothing, because the blob is already stored. The calling gateway then asks the
+        // metadata store for the right to download the blob, and is told where the blob is stored.
         DownloadState::AlreadyStored(_) | DownloadState::Pending => return None,
     }
     let mut bytes = download.stream(reader, offset..u64::MAX, ReadLimit::Received);

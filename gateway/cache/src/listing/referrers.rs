@@ -117,7 +117,8 @@ impl Lister {
         subject: &Digest,
     ) -> Result<(Option<Bytes>, CacheStatus), FetchError> {
         let Some(tag) = Tag::referrers(subject).map(Reference::Tag) else {
-            // The digest is too long to form a tag, so its referrers are not cached.
+            // Referrers are cached under a tag that contains the digest. This digest is too long for a tag, so the
+            // upstream is asked every time.
             let deadline = Deadline::of_one(permit.requester(), limits::LIST_TIMEOUT);
             let answer =
                 list_requests::referrers(&self.client, view, permit.repository(), subject, false, &deadline).await;

@@ -71,7 +71,8 @@ pub(super) struct ListCache {
     /// The cached lists, each with the credentials that it was fetched with. A list is stale once the credentials have
     /// changed.
     cached: Remembered<ListKey, (UpstreamAnswer<Tags>, CredentialId)>,
-    /// Recent failures, so that a client that asks in a loop does not cause upstream requests in a loop.
+    /// Recent failures to fetch a tag list. They are cached so that a client's rapid retries do not all reach the
+    /// upstream.
     failures: Remembered<(ListKey, CredentialId), FetchError>,
     clock: Arc<dyn Clock>,
     flights: SingleFlight<(ListKey, CredentialId), Result<UpstreamAnswer<Tags>, FetchError>>,

@@ -38,9 +38,11 @@ use roadstead_metadata::snapshot::{RegistryView, UpstreamView};
 /// Capacity of each in-memory cache of metadata rows. A row takes about 300 bytes.
 const METADATA_ROWS_IN_MEMORY: u64 = 100_000;
 
-/// A counter that grows whenever this gateway learns that cache entries were deleted, on request or by eviction. A read
-/// of the metadata notes the value before it begins. Its result is not cached if a later deletion may have removed the
-/// row.
+/// An invalidation counter for the in-memory cache. It increases whenever this gateway learns that cache entries were
+/// deleted or evicted.
+///
+/// A caller notes the counter before it reads a row from the metadata. The cache uses that value to reject the row if
+/// it may have been deleted during the read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct CacheGeneration(u64);
 
@@ -54,14 +56,15 @@ pub struct MetadataCache {
     tags: Cache<(UpstreamId, RepositoryName, Tag), CachedTag>,
     /// Recent "not found" responses and faults of upstreams.
     pub failures: RecentFailures,
-    /// Repositories with at least one cached manifest. An unknown tag of such a repository may point to a cached
-    /// manifest, so a HEAD request is tried before a GET.
+    /// Repositories with at least one cached manifest. For a new tag in such a repository, the gateway first sends a
+    /// HEAD request to the upstream. If the tag points to a cached manifest, no GET is needed.
     repositories: Cache<(UpstreamId, Epoch, RepositoryName), ()>,
     generation: AtomicU64,
-    /// The value of the `generation` counter right after this cache was last cleared completely.
+    /// The value of the invalidation counter `generation` right after this cache was last cleared. A row is not cached
+    /// if its read began at a lower value.
     purged_in: AtomicU64,
-    /// For each recently evicted entry, the value of the `generation` counter right after its eviction. Reads that
-    /// began earlier must not cache the entry again.
+    /// Recently evicted entries, each with the value of the invalidation counter `generation` right after its eviction.
+    /// This keeps a slow read of the metadata from putting an evicted entry back into the cache.
     evicted_in: Cache<ContentKey, u64>,
     /// Objects that are missing, damaged or about to be deleted. Their recorded locations are ignored until other
     /// objects replace them.
@@ -159,7 +162,8 @@ impl MetadataCache {
         content: AccessibleContent,
     ) {
         self.insert(view, repository, digest, content);
-        // The check comes after the insertion, so that it also catches a concurrent clearing of the cache.
+        // Insert first, and then remove the row if it is outdated. With the check first, the cache could be cleared
+        // between the two steps, and the outdated row would stay.
         let key = content_key(view, repository, digest);
         if generation.0 < self.purged_in.load(Ordering::SeqCst).max(self.evicted_in.get(&key).unwrap_or_default()) {
             self.content.remove(&key);
@@ -179,8 +183,8 @@ impl MetadataCache {
     pub fn forget_object(&self, object: ObjectKey) {
         let is_stored_there =
             |content: &AccessibleContent| content.location.is_some_and(|location| location.key == object);
-        // This scans all rows in memory. That is acceptable because it is rare: it happens only when the metadata does
-        // not accept the object of a delayed write.
+        // Scanning all rows is slow, but rarely needed. It happens only when a write was queued for a retry, and the
+        // metadata store then rejects its object.
         for entry in self.content.iter().filter(|entry| is_stored_there(&entry.1)) {
             self.content.remove(&entry.0);
         }
@@ -246,8 +250,8 @@ impl MetadataCache {
             }
             if let (Some(access), Some(location)) = (access, response.location) {
                 let content = AccessibleContent { access, location: Some(location) };
-                // The row is cached even if its object is unreadable, because the download that replaces the object has
-                // to name it.
+                // The row is cached even if the stored object is missing or damaged. The download that repairs the blob
+                // needs the row, to tell the metadata store which object it replaces.
                 self.insert_if_current(generation, view, repository, digest, content.clone());
                 if unreadable.is_none() {
                     lookup.known.push((Arc::clone(view), content));
@@ -287,9 +291,9 @@ impl MetadataCache {
         registry.upstreams.iter().any(|view| at(view))
     }
 
-    /// Orders the upstreams to ask for a digest. An upstream comes first if one of its manifests refers to the digest,
-    /// or if it has served the digest before. The others are still included, because a manifest of one upstream must
-    /// not hide content of another.
+    /// Returns all upstreams of the registry, with those most likely to have `digest` first. An upstream is likely to
+    /// have it if one of its manifests refers to the digest, or if it has served the digest before. No upstream is left
+    /// out, because a manifest can refer to content that only another upstream has.
     pub fn likely_first(
         &self,
         registry: &RegistryView,
@@ -304,8 +308,8 @@ impl MetadataCache {
         views
     }
 
-    /// What is known in memory about a tag at an upstream. An unknown tag gets an empty entry, so that changes
-    /// announced by the metadata are applied to it from now on.
+    /// Returns the in-memory state of a tag at an upstream. If there is none, an empty one is created. From then on,
+    /// change notifications from the metadata keep it up to date.
     pub fn tag(&self, view: &UpstreamView, repository: &RepositoryName, tag: &Tag) -> CachedTag {
         self.tags.get_or_default(&(view.upstream.id, repository.clone(), tag.clone()))
     }
@@ -362,8 +366,9 @@ impl MetadataCache {
             futures::future::join_all(tags.iter().map(|one| self.read_tag(one, repository, tag, Consistency::Local)));
         let (entries, route) = tokio::join!(entries, self.route(registry, repository, tag, Consistency::Local));
         let (Some(route), id) = (route, registry.registry.id) else { return tags };
-        // `route` names the upstream that served the tag, and those that did not have it. It is applied to an upstream
-        // only if that upstream's tag entry could be read. Otherwise the upstream may have got the tag since.
+        // `route` records which upstream last served the tag, and which upstreams did not have it. That may be
+        // outdated, because an upstream may have gained the tag since. So `route` is applied only to the upstreams
+        // whose current entry for the tag could be read.
         for ((view, cached), _) in tags.iter().zip(entries).filter(|(_, read)| read.is_ok()) {
             let known = cached.get(id).absence.map(|(absence, routing)| (routing, absence.asked_at));
             let absence = route.not_here.iter().find(|absence| absence.upstream == view.upstream.id);
@@ -395,8 +400,9 @@ impl MetadataCache {
         self.meta.tag(&key, consistency).await.ok()?.route
     }
 
-    /// Records which of a registry's upstreams serves a tag. Normally this is written to the metadata together with an
-    /// upstream's answer. This call covers tags that were served from the cache or from Docker Hub's `library/…`.
+    /// Records in the metadata which of a registry's upstreams serves a tag. Usually this is part of the write that
+    /// saves an upstream's answer. A separate write is needed if the tag was served from the cache, or if a name such
+    /// as `alpine` fell back to `library/alpine`.
     pub async fn record_route(&self, key: TagKey, route: Route) {
         if let Err(error) = self.meta.propose(Command::RecordRoute(key, route)).await {
             tracing::debug!(%error, "the route to a tag was not recorded: other gateways ask the upstreams again");

@@ -44,8 +44,9 @@ const SILENT_OBJECT_TTL: Duration = Duration::from_secs(15);
 pub struct RequestKey {
     pub entry: EntryRef,
     pub kind: ContentKind,
-    /// Whether a cached manifest of the upstream refers to the digest. This is part of the key, so that a "not found"
-    /// from before that manifest was fetched no longer applies.
+    /// Whether one of the upstream's cached manifests refers to the requested digest. When such a manifest arrives,
+    /// this field changes the key. An earlier "not found" for the digest then no longer matches, and the upstream is
+    /// asked again.
     pub is_named: bool,
 }
 
@@ -70,8 +71,9 @@ pub struct RecentFailures {
     /// map.
     has_deleted_images: AtomicBool,
     downloads: Remembered<EntryRef, Monotonic>,
-    /// Blobs that have arrived damaged, each with an index into `DAMAGE_PAUSES`, the start of that pause, and the
-    /// cause.
+    /// Blobs that recently arrived with a wrong digest or size. Such a blob is not downloaded again until a pause has
+    /// passed. The value holds the length of the pause (as an index into `DAMAGE_PAUSES`), its start, and the error
+    /// message.
     damaged: Remembered<(EntryRef, Epoch), (usize, Monotonic, String)>,
     silent_objects: Remembered<ObjectKey, ()>,
     clock: Arc<dyn Clock>,

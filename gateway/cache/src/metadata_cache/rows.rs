@@ -37,11 +37,11 @@ pub struct AccessibleContent {
 /// The metadata's rows about a digest, for the upstreams of a registry.
 #[derive(Debug, Default)]
 pub struct DigestLookup {
-    /// The upstreams through which the repository may use the stored content. Each comes with the metadata record of
-    /// that right, and with the content's location.
+    /// The upstreams for which the content is cached in the requested repository. Each comes with its metadata record
+    /// and the content's location in the object store.
     pub known: Vec<(Arc<UpstreamView>, AccessibleContent)>,
-    /// The upstreams that are not yet known to have the content. Their repository may use the stored copy once a
-    /// request to the upstream confirms that it has the digest.
+    /// The upstreams that could reuse the stored copy, but are not yet known to have this digest in the requested
+    /// repository. The copy may be served for such an upstream once it has confirmed that it has the digest.
     pub may_share: Vec<UpstreamId>,
     /// The size of the stored content, even if it was stored for another upstream or repository.
     pub stored_size: Option<u64>,
@@ -54,7 +54,8 @@ pub struct DigestLookup {
 }
 
 impl DigestLookup {
-    /// The record that an upstream may use the digest, whether the content is stored in this region or in another one.
+    /// The metadata record that allows the digest to be served for the upstream `view`, if there is one. The content
+    /// may be stored in this region or in another one.
     pub fn access(&self, view: &UpstreamView) -> Option<&ContentAccess> {
         let here = self.known.iter().map(|(view, content)| (view, &content.access));
         let mut all = here.chain(self.elsewhere.with_access.iter().map(|(view, access)| (view, access)));

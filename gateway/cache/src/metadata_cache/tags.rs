@@ -14,8 +14,10 @@ use roadstead_proto::configuration::registry::{Registry, RegistryId};
 use roadstead_proto::epoch::{Epoch, Revision};
 use roadstead_proto::time::Timestamp;
 
-/// The in-memory state of a tag at one upstream. Clones share the state. Clearing the cache detaches it. A late answer
-/// of the upstream then reaches only the requests that already hold a clone.
+/// A shared handle to the in-memory state of a tag at one upstream.
+///
+/// When the cache is cleared, existing handles keep the old state and later requests get a new one. So an upstream
+/// response that was still in flight cannot put outdated data back into the cache.
 #[derive(Debug, Clone, Default)]
 pub struct CachedTag(Arc<RwLock<SharedTag>>);
 
@@ -23,9 +25,11 @@ pub struct CachedTag(Arc<RwLock<SharedTag>>);
 struct SharedTag {
     entry: Option<TagEntry>,
     is_recorded: bool,
-    /// Set if the upstream has answered that this signature tag does not exist ([`TagEntry::missing`]). Holds the
-    /// upstream's epoch at that time, which changes when its cache is invalidated. The answer is kept out of `entry`,
-    /// because an entry would stop later upstreams from being asked for the tag.
+    /// Set if the upstream has answered that this signature tag does not exist ([`TagEntry::missing`]). The answer is
+    /// valid only while the upstream still has this epoch (the version of its cache).
+    ///
+    /// The answer is not kept in `entry`, because an `entry` means that this upstream has served the tag. The next
+    /// upstreams would then not be asked for the signature.
     missing: Option<Epoch>,
     registries: BTreeMap<RegistryId, InRegistry>,
 }
@@ -43,8 +47,8 @@ struct InRegistry {
 pub struct TagAnswers {
     /// Set if the upstream has ever served the tag, even if its cache was cleared or its address has changed since.
     pub entry: Option<TagEntry>,
-    /// Set if this upstream did not have the tag and a later upstream of the registry did. The revision identifies the
-    /// registry's upstream order and rules at that time.
+    /// Set if this upstream did not have the tag, and the registry found it at a later upstream. The `Revision` is the
+    /// version of the registry's upstream order and rules at that time.
     pub absence: Option<(Absence, Revision)>,
     /// Set if the registry has served the tag from this upstream. Holds the revision of the registry's upstream order
     /// and rules when it last did.
@@ -80,9 +84,11 @@ impl CachedTag {
         self.replace_entry(entry, |new, known| new.upstream_epoch >= known.upstream_epoch);
     }
 
-    /// Applies a row from the metadata, unless a newer answer of the upstream is already known. `is_announced` means
-    /// that the row came in a change notification, so it was just written. Such a row wins a tie, and a timestamp in
-    /// the future is replaced with `now`. Any other row with a timestamp in the future counts as the oldest.
+    /// Updates the tag from a metadata row, unless the entry in memory is newer. The two are compared by the time when
+    /// the upstream was checked.
+    ///
+    /// `is_announced` is true if the row came in a change notification, and so was just written. Such a row wins a tie,
+    /// and its time is capped at `now`. Any other row counts as older if its time lies in the future.
     pub(super) fn merge_entry(&self, mut entry: TagEntry, is_announced: bool, now: Timestamp) {
         self.0.write().is_recorded = true;
         let checked_at = |entry: &TagEntry| now.age_of(entry.checked_at).map(|_| entry.checked_at);
@@ -115,8 +121,9 @@ impl CachedTag {
         }
     }
 
-    /// Notes that a registry serves the tag from this upstream. Returns true if this is the first time since the
-    /// registry's upstream order or rules changed. The metadata may then still name another upstream for the tag.
+    /// Notes that a registry serves the tag from this upstream. Returns true on the first call since the registry's
+    /// upstream order or rules changed. The caller should then update the metadata, which may still name another
+    /// upstream for the tag.
     pub fn set_served(&self, registry: &Registry) -> bool {
         let before = self.0.write().registries.entry(registry.id).or_default().served.replace(registry.routing);
         before != Some(registry.routing)

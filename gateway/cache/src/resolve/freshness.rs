@@ -83,8 +83,9 @@ pub(super) fn is_usable(view: &UpstreamView, tag: &Tag, entry: &TagEntry, now: T
         && entry.gone_since.is_none_or(|since| keeps_deleted && now.since(since) < STALE_IF_NOT_FOUND)
 }
 
-/// The upstream's remembered "not found" for a tag, if it still lets a pull skip that upstream. It no longer applies
-/// after a change of the upstream order, the rules, an address or a password, or once the upstream serves the tag.
+/// Returns the upstream's last "not found" for a tag, if that answer is still valid. A pull may then skip this
+/// upstream. The answer becomes invalid when the upstream serves the tag, or when the registry's configuration changes:
+/// its upstream order, its rules, or an upstream's address or password.
 pub(super) fn absence(permit: &Permit, view: &UpstreamView, answers: &TagAnswers) -> Option<Absence> {
     let (absence, revision) = answers.absence?;
     let is_skipped = |entry: &TagEntry| may_be_skipped(view) && entry.checked_at < absence.asked_at;
@@ -138,10 +139,11 @@ impl CachedCopies {
         Arc::new(state)
     }
 
-    /// The cached copy to serve if asking the upstreams for a tag has failed. It is used only if this registry has
-    /// served the tag before, or if all earlier upstreams in the lookup order may be skipped. Otherwise it could be the
-    /// wrong image. It may have been cached for another registry, while an earlier, unreachable upstream has a
-    /// different image of that name.
+    /// Returns the cached copy of a tag to serve when asking the upstreams has failed.
+    ///
+    /// The copy may have been cached for another registry, while this registry prefers an unreachable upstream with a
+    /// different image of that name. So the copy is returned only if this registry has served the tag before, or if
+    /// each preferred upstream lacks the tag or may be skipped on errors. Cosign signatures are exempt from this check.
     pub(super) async fn fallback_copy(&self, permit: &Permit, state: &TagState) -> Option<CachedCopy> {
         let copy = self.usable_copy(permit, state).await?;
         let was_served = state.upstreams.iter().any(|(_, cached)| cached.get(permit.registry_id()).served.is_some());
@@ -161,8 +163,9 @@ impl CachedCopies {
         matches!(self.metadata.failures.get(view, &key), Some(Ok(_)))
     }
 
-    /// The cached copy that may be served now, fresh or stale. It belongs to the first upstream that has delivered the
-    /// tag, unless that upstream may be skipped.
+    /// Returns the cached copy of the tag that may be served now, fresh or stale. Only the copy of the first upstream
+    /// that has ever served the tag is considered. If that copy is unusable and the upstream has `on_error = "next"`,
+    /// the search continues with the next upstream.
     pub(super) async fn usable_copy(&self, permit: &Permit, state: &TagState) -> Option<CachedCopy> {
         for (view, cached) in &state.upstreams {
             let Some(entry) = cached.entry() else { continue };
@@ -216,8 +219,9 @@ impl CachedCopies {
             }
             let entry = answers.entry?;
             let status = self.fresh_status(view, permit.repository(), tag, &entry, now)?;
-            // The entry is fresh, but the "not found" answers of the upstreams before this one must be recent too.
-            // Pulls through another registry can keep the entry fresh without those upstreams ever being asked.
+            // A fresh entry is not enough: the earlier upstreams in the lookup order must also have answered "not
+            // found" recently. Another registry may share this upstream and keep the entry fresh, without ever asking
+            // those earlier upstreams.
             let were_asked = oldest < validity
                 || validity.is_zero()
                 || oldest < self.client.validity(view, tag, entry.checked_at, now);

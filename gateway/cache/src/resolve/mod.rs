@@ -45,8 +45,9 @@ pub use tag::PullForecast;
 use tag::TagResolver;
 use upstream_lookup::UpstreamLookups;
 
-/// Maximum number of tags for which the last background refresh is remembered. About this many tags are pulled in 2.4
-/// hours, which is the refresh window of a tag that is valid for a day.
+/// Maximum number of tags for which the gateway remembers that it has started a background refresh. An entry is needed
+/// only until the tag expires, which is at most 2.4 hours later for a tag that is valid for a day. A gateway serves
+/// about this many distinct tags in that time.
 const REFRESHES_IN_MEMORY: u64 = 10_000;
 /// Maximum number of concurrent background requests to upstreams. Each is small, but thousands become due together when
 /// clients resume pulling in the morning.
@@ -157,8 +158,8 @@ impl Resolver {
         self.tags.check(permit, tag).await
     }
 
-    /// Fetches a manifest by digest after checking in the metadata whether it is stored. Used when the stored copy is
-    /// lost: a copy that is only in memory must not prevent the fetch.
+    /// Fetches a manifest by digest, unless the metadata says that it is stored. Used to replace a manifest that was
+    /// lost from the object store. The manifest is therefore fetched even if it is still in memory.
     pub async fn fetch_digest(&self, permit: &Permit, digest: &Digest) -> ResolveResult {
         self.digests.look_up(permit, digest, &Requesters::new(permit.requester()), Purpose::Fetch).await
     }

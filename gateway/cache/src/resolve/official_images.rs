@@ -69,8 +69,9 @@ impl OfficialImages {
             Reference::Tag(tag) => {
                 let tags = metadata.read_tags(permit.registry(), permit.repository(), tag).await;
                 let mut others = tags.iter().map(|(view, cached)| (view, cached.get(permit.registry_id())));
-                // Every upstream must be recorded as not having the tag. Docker Hub is exempt, because it has no
-                // repositories with a one-word name.
+                // A name such as `alpine` stands for `library/alpine` only if every upstream has answered "not found"
+                // for the short name. Docker Hub needs no such answer, because it has no repositories with one-word
+                // names.
                 let was_absent = others.all(|(view, answers)| {
                     answers.entry.is_none() && (answers.absence.is_some() || view.upstream.settings.is_docker_hub())
                 });
@@ -106,9 +107,9 @@ impl OfficialImages {
                     },
                     Err(_) => {}
                 }
-                // The official image (`library/…`) is not cached, so there is nothing to serve quickly. Ask the
-                // upstreams for the one-word name again with the full timeout, because a mirror of Docker Hub may have
-                // the image under that name.
+                // If `library/alpine` is not cached either, there is no copy to fall back on. In that case, ask the
+                // upstreams for `alpine` again, now with the full timeout. A slow mirror of Docker Hub may have the
+                // image under that short name.
                 if self.copies.read(&official, tag).await.copy.is_none() {
                     return self.in_order(permit, reference, attempt, cause_of).await;
                 }
@@ -140,8 +141,9 @@ impl OfficialImages {
             (Some(FetchError::NotFound), _) => {
                 self.after_miss(permit, reference.and_then(Reference::tag), error, attempt).await
             }
-            // A digest names the same bytes everywhere, so the official image may be tried after a fault too. If that
-            // fails as well, the first error is reported, because the failing upstream may have the content.
+            // An upstream has failed for a short name such as `alpine`. A request by digest can safely try
+            // `library/alpine` instead, because a digest names the same bytes everywhere. If that fails too, the first
+            // error is reported, because the failed upstream may have the content.
             (Some(ref cause @ FetchError::Upstream { ref upstream, .. }), Some(Reference::Digest(_)))
                 if cause.is_fault() =>
             {
@@ -155,8 +157,9 @@ impl OfficialImages {
         }
     }
 
-    /// Tries the official image `library/…` after every upstream has answered "not found" for a one-word name. This is
-    /// not done if an upstream may have delivered the tag before.
+    /// Tries Docker Hub's `library/alpine` after every upstream has answered "not found" for a one-word name such as
+    /// `alpine`. Returns `not_found` instead if an upstream may have served the tag under the short name before,
+    /// because `library/alpine` could be a different image.
     async fn after_miss<T, E, F: Future<Output = Result<T, E>>>(
         &self,
         permit: &mut Permit,
@@ -166,8 +169,9 @@ impl OfficialImages {
     ) -> Result<T, E> {
         let Some(official) = permit.official(tag) else { return Err(not_found) };
         let metadata = Arc::clone(&self.copies.metadata);
-        // The fallback to `library/…` is allowed only if no upstream has ever served the tag. The failed attempt has
-        // checked this for every upstream except the last, which is checked here.
+        // A name such as `alpine` may fall back to `library/alpine` only if no upstream has ever served the tag under
+        // the short name. The lookup of the short name has already checked this for all upstreams but the last. Check
+        // the last one now.
         if let Some((tag, view)) = tag.zip(permit.registry().upstreams.last()) {
             let last = (Arc::clone(view), metadata.tag(view, permit.repository(), tag));
             let is_read = metadata.read_tag(&last, permit.repository(), tag, Consistency::Local).await.is_ok();

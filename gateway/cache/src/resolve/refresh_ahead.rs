@@ -35,12 +35,13 @@ use crate::fetch::error::FetchError;
 use crate::fetch::manifests::entry_of;
 use crate::metrics::CacheMetrics;
 
-/// A tag is refreshed in the last tenth of its validity: 2.4 of 24 hours. Nearly every tag that several jobs pull daily
-/// is pulled in that time, and early refreshes increase the number of checks by at most a tenth.
+/// A pull triggers a background refresh of its tag during the last tenth of the tag's validity, for example the last
+/// 2.4 of 24 hours. That is long enough for a regularly used tag to be pulled at least once. It is short enough to
+/// cause only about 10 % more upstream requests.
 const REFRESH_WINDOW_DIVISOR: u32 = 10;
 
-/// Percentage of a tag's refresh window over which the gateways spread their refreshes. The last fifth is left for the
-/// request to the upstream to complete.
+/// Each gateway refreshes a tag at a different time within a window before the tag expires. These times are spread over
+/// this percentage of the window. The rest of the window leaves time for the upstream to answer.
 const JITTER_PERCENT: u32 = 80;
 
 /// The age at which a cached tag with this validity is due for a background refresh. `jitter`, from 0 to 999, makes the
@@ -75,9 +76,10 @@ impl RefreshAhead {
     ) {
         let (configured, _) = view.upstream.settings.lifetime(tag);
         let age = now.since(entry.checked_at);
-        // Nearly every pull returns here, because the tag is not close to expiry. Tags past their configured validity
-        // are not refreshed either. They are served only because the upstream's rate limit is nearly used up, and a
-        // refresh would use more of it.
+        // Nearly every pull returns here, because the tag is not close to expiry.
+        //
+        // An expired tag is not refreshed either. The gateway serves such a tag only to save the last of the upstream's
+        // rate limit, and a refresh would defeat that.
         if configured.is_zero() || age < due_from(configured, 0) || age >= configured {
             return;
         }
@@ -106,8 +108,9 @@ impl RefreshAhead {
 
     async fn refresh(&self, permit: &Permit, tag: &Tag, confirmed: Timestamp) {
         let state = self.lookups.copies.read(permit, tag).await;
-        // Another gateway may have refreshed the tag already. Its check counts only if it is later than the midpoint
-        // between `confirmed` and now, because the metadata may date the old check slightly later than `confirmed`.
+        // The upstream is not asked if another gateway has checked the tag since `confirmed`. However, the metadata may
+        // hold a slightly later time than `confirmed` for that same old check. To tell the two apart, a check counts as
+        // new only if it is closer to now than to `confirmed`.
         let newer_than = confirmed.after(self.lookups.copies.clock.now().since(confirmed) / 2);
         let outcome = match self.lookups.join(permit, &state, Some(newer_than)).await.map(|resolved| resolved.status) {
             Ok(CacheStatus::Revalidated) => "same",

@@ -36,8 +36,8 @@ use crate::metrics::CacheMetrics;
 pub struct PullForecast {
     /// The upstream that would be asked first. `None` if no request is needed.
     pub asks: Option<UpstreamId>,
-    /// The cached entry of the tag, with its freshness and its upstream. `None` if there is none, or if it is fresh but
-    /// an earlier upstream has yet to be asked.
+    /// The cached entry of the tag, with its freshness and its upstream. `None` if the tag is not cached. Also `None`
+    /// if the entry is fresh, but the pull would first have to ask an upstream with a higher priority.
     pub copy: Option<(Freshness, UpstreamId, TagEntry)>,
     /// The upstreams that last answered that they do not have the tag.
     pub not_here: Vec<UpstreamId>,
@@ -150,9 +150,10 @@ impl TagResolver {
         Ok(resolved)
     }
 
-    /// Records in the metadata that this registry serves the tag from `upstream`, if that is new. The copy may have
-    /// been fetched for another registry. Without the record, this registry could not serve it in an outage after a
-    /// restart.
+    /// Records in the metadata that this registry serves the tag from `upstream`, unless that is already known.
+    ///
+    /// During an outage, a registry falls back on a cached tag if it has served that tag before. The record preserves
+    /// this fact across restarts, even if the tag was originally fetched for another registry.
     fn record_route(&self, permit: &Permit, state: &TagState, upstream: UpstreamId) {
         let registry = permit.registry_id();
         let mut not_here = Vec::new();

@@ -50,8 +50,9 @@ impl TagRequest<'_> {
         let (view, _) = &self.state.upstreams[self.position];
         match self.copies.metadata.failures.get(view, &self.key())? {
             Ok(miss) => Some(Ok(UpstreamAnswer::NotHere(miss))),
-            // A remembered failure is reused only if a stale copy can be served instead, or if the upstream denied
-            // access. In other cases reusing it would fail the pull, so the upstream is asked again.
+            // The upstream has recently failed for this tag. That failure is returned without a new request if the pull
+            // can fall back on a stale copy, or if the upstream denied access. Otherwise the upstream is asked again,
+            // because that is the pull's only chance to succeed.
             Err(fault) => (self.state.copy.is_some() || matches!(fault, UpstreamFault::Denied(_)))
                 .then(|| Err(upstream_fault(view, fault))),
         }
@@ -214,8 +215,8 @@ impl TagRequest<'_> {
     fn record_missing(&self, request: &mut ManifestRequest<'_>, forbidden: bool) {
         let (view, cached) = &self.state.upstreams[self.position];
         let now = self.copies.clock.now();
-        // If the upstream denies access to the tag, that is recorded even if the cached copy has expired. Otherwise
-        // raising the configured validity would make the copy usable again.
+        // A denial of access is recorded even if the cached copy has already expired. Without the record, an admin who
+        // later extends the validity of tags would make the forbidden image available again.
         let is_new_refusal = |entry: &TagEntry| {
             forbidden && entry.upstream_epoch == view.upstream.epoch && entry.gone_since != Some(Timestamp(0))
         };

@@ -76,8 +76,8 @@ impl UpstreamLookups {
             let request = TagRequest { copies: &self.copies, permit, state, position, newer_than: None };
             match request.cached_answer().await {
                 Some(answer @ Ok(_)) => Ok(with_own_copy(request, answer).await?.map(|_| None)),
-                // A cached failure is treated like no answer: it expires within seconds, so the predicted pull would
-                // ask this upstream.
+                // The upstream counts as being asked even if a recent failure of it is cached. Such a failure expires
+                // within seconds, so a real pull would probably send the request.
                 Some(Err(_)) | None => Ok(UpstreamAnswer::Here(Some(view.upstream.id))),
             }
         });

@@ -29,9 +29,9 @@ mod when_store_is_full;
 
 pub use when_store_is_full::{StoreAs, StoreReservation};
 
-/// Maximum number of objects in a keep-alive message. The message lists the objects that this gateway is still reading,
-/// to postpone their scheduled deletion. If an object does not fit, its deletion is postponed too, together with all
-/// deletions scheduled after it.
+/// Maximum number of objects in a keep-alive message. The gateway uses that message to list the objects that await
+/// deletion but are still being read, so that they are kept. If there are more, it lists those whose deletion was
+/// scheduled first, and postpones all later deletions.
 const READ_OBJECTS_MAX: usize = 100;
 
 /// If a client reads nothing for this long, the gateway closes the stored object or download behind its response.
@@ -40,12 +40,12 @@ const UNREAD_MAX: Duration = Duration::from_mins(1);
 /// If a client reads nothing for this long from an object that awaits deletion, its response lets go of the object, so
 /// that it can be deleted.
 const RETIRED_UNREAD_MAX: Duration = Duration::from_secs(10);
-/// An object cannot be deleted while clients still read it. Objects with such a delayed deletion may take this
-/// percentage of the store's size limit.
+/// Percentage of the store's size limit that may be taken by objects whose deletion is delayed because clients still
+/// read them. Beyond that, slow clients are cut off from such objects.
 const RETIRED_READ_MAX: u64 = 1;
-/// Minimum speed, in bytes a second, at which a client must read an object scheduled for deletion. It applies once such
-/// objects take too much space (`RETIRED_READ_MAX`). A slower client gets the rest of its blob from elsewhere, so that
-/// the object can be deleted. Faster clients finish soon anyway.
+/// Minimum speed, in bytes a second, at which a client must read an object that awaits deletion. The response to a
+/// slower client switches to another source, so that the object can be deleted. This is enforced only while such
+/// objects take more space than `RETIRED_READ_MAX` allows.
 const RETIRED_SPEED_MIN: u64 = 1024 * 1024;
 
 /// Tracks which stored objects this gateway reads, which are due for deletion, and how much space the store has left.
@@ -79,8 +79,8 @@ struct Reads {
     running: HashMap<ObjectKey, usize>,
     /// Objects for which clients got a presigned URL, each with the time at which the last URL expires.
     redirected: HashMap<ObjectKey, Instant>,
-    /// Objects that await deletion and were still being read when this gateway learned of that. Each has the metadata
-    /// revision at which its deletion was scheduled, and its size.
+    /// Objects that are scheduled for deletion, but that this gateway was still reading when it learned of the
+    /// deletion. The value is the metadata revision that scheduled the deletion, and the object's size.
     closing: HashMap<ObjectKey, (Revision, u64)>,
     /// The running blob responses, so that those of stalled clients can be found.
     clients: Vec<Weak<dyn ClientRead>>,
@@ -151,8 +151,8 @@ impl StoredObjects {
         self.is_failing.store(has_failed, Ordering::Relaxed);
     }
 
-    /// Whether the last write to the store has failed. A small blob is stored after its request has ended, so the
-    /// failure can only be shown in the traces of later requests.
+    /// Whether this gateway's last write to the object store has failed. Later requests show this in their traces. The
+    /// request that caused the write often cannot, because a small blob is stored after its request has ended.
     pub fn is_failing(&self) -> bool {
         self.is_failing.load(Ordering::Relaxed)
     }
@@ -249,8 +249,8 @@ impl StoredObjects {
         };
         let mut room = if self.is_full() { 0 } else { self.limit.load(Ordering::Relaxed) / 100 * RETIRED_READ_MAX };
         let mut retired: Vec<_> = closing.iter().collect();
-        // Keep the objects that were scheduled for deletion most recently, as far as the space allows. Their readers
-        // have had the least time to finish.
+        // Slow clients may keep reading objects that await deletion, as long as those objects fit in `room`. The most
+        // recently scheduled deletions get the room first, because their readers have had the least time to finish.
         retired.sort_unstable_by_key(|(_, (revision, _))| Reverse(*revision));
         let mut patience = HashMap::new();
         for (object, (_, size)) in retired {

@@ -47,12 +47,12 @@ impl StoredObjects {
         self.is_full_for_layers(None, 0)
     }
 
-    /// Whether the store is too full for another layer of `group` (a tenant), counting the space that running downloads
-    /// have reserved. `ignored` bytes of the group's own reservations are not counted.
+    /// Whether the store is too full for another layer of `group` (a tenant). Space that running downloads have
+    /// reserved counts as used, except for `ignored` bytes of this group's reservations.
     ///
-    /// An upstream may announce a large size and never deliver it, which must not block other groups. So the other
-    /// group that has reserved the most is not counted, and reservations count as at most half of the store. Only the
-    /// group's own reservations always count in full.
+    /// One group must not block the others by reserving space for blobs that never arrive. So the check leaves out the
+    /// other group with the most reserved space, and caps the sum of the reservations at half of the store. The cap
+    /// never reduces the reservations of `group` itself.
     fn is_full_for_layers(&self, group: Option<GroupId>, ignored: u64) -> bool {
         let limit = self.limit.load(Ordering::Relaxed);
         let reserved = self.reserved.lock();

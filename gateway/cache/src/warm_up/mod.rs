@@ -50,7 +50,8 @@ const MANIFESTS_MAX: usize = 64;
 const QUIET_WAIT: Duration = Duration::from_secs(30);
 /// How long a warm-up download waits for room in the store. Eviction normally makes room within seconds.
 const ROOM_WAIT: Duration = Duration::from_mins(1);
-/// Most attempts to download a blob. An attempt fails to store it if other downloads take the free room meanwhile.
+/// Maximum number of attempts to download and store a blob. Several may be needed, because other downloads can fill the
+/// object store between the wait for free space and the download.
 const ATTEMPTS: usize = 3;
 /// Largest blob of a signature or attestation that is downloaded. Larger referrers are converted images or source
 /// archives, and are skipped.
@@ -140,8 +141,8 @@ impl WarmUp {
         // Record a use of the image. Otherwise it could be evicted as unused before the first client pulls it.
         self.record_use(&permit, upstream, reference);
         self.record_use(&permit, upstream, Reference::Digest(manifest.digest));
-        // The rest of the image is fetched from the manifest's upstream only, so that it does not depend on the cache
-        // entries of another upstream.
+        // The layers and other parts of the image are fetched only from the upstream that served its manifest. The
+        // image then stays complete if the cache of another upstream is cleared.
         let whole = permit;
         let permit = whole.registry().upstream(upstream).map_or_else(|| whole.clone(), |view| whole.at(view));
         let ImageContent { manifests, blobs, missing } = self.content(&permit, &manifest, request.platforms).await?;
@@ -174,9 +175,9 @@ impl WarmUp {
                 Err(error) => {
                     warn!(upstream = %view.label, repository = %whole.repository(), error = error.detail(), "an upstream could not be asked for the signatures of an image")
                 }
-                // The image came from an upstream with credentials, so it may be private. The remaining upstreams are
-                // not asked for signatures, because that would reveal the image's name to upstreams that a normal pull
-                // never reaches.
+                // The image came from an upstream that is accessed with credentials, so the image may be private. Do
+                // not ask the later upstreams for its signatures. A normal pull of this image never reaches them, and
+                // the request would reveal the image's name.
                 Ok(()) if is_source && view.upstream.settings.has_account() && !may_be_skipped(view) => break,
                 Ok(()) => {}
             }
@@ -316,8 +317,8 @@ impl WarmUp {
             match self.signature(permit, &tag).await {
                 Ok(()) | Err(WarmUpError::Fetch(FetchError::NotFound)) => {}
                 Err(WarmUpError::Fetch(error)) if error.is_temporary() => return Err(WarmUpError::Signatures(error)),
-                // A permanent error does not fail the warm-up: some registries always answer requests for signatures
-                // with an error.
+                // A permanent error is only logged, and the image still counts as downloaded. Some registries answer
+                // every request for a signature with an error. `NO_SIGNATURES` limits the rate of the warnings.
                 Err(WarmUpError::Fetch(_)) if !NO_SIGNATURES.allows() => {}
                 Err(WarmUpError::Fetch(error)) => {
                     warn!(repository = %permit.repository(), %tag, error = error.detail(), "a warm-up leaves out signatures that the upstream does not deliver");

@@ -5,7 +5,7 @@ use roadstead_base::oci::manifest::{EntryPlatform, IndexEntry};
 use roadstead_proto::image::digest::Digest;
 
 fn includes(wanted: &Platform, stated: &EntryPlatform) -> bool {
-    // An index may omit the variant that clients expect for an architecture.
+    // If an index entry states no CPU variant, the usual variant of its architecture is assumed.
     let usual = match stated.architecture.as_str() {
         "arm64" => Some("v8"),
         "arm" => Some("v7"),

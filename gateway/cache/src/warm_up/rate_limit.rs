@@ -12,8 +12,10 @@ use crate::fetch::error::FetchError;
 /// Public, but not limits by the hour, as at Docker Hub.
 const RATE_LIMIT_WAIT: Duration = Duration::from_secs(30);
 
-/// Repeats a request while it is rate-limited and the limit ends soon. A successful result may be a stale copy that was
-/// served because of a rate limit. For such a result, `hidden` returns the upstream's error.
+/// Runs `request`, and retries it after a pause as long as the upstream reports a rate limit that ends soon.
+///
+/// A rate limit can also lead to an `Ok` result, if a stale copy was served instead. `hidden` detects that case: it
+/// returns the upstream error behind an `Ok` result, if there is one.
 pub(super) async fn within_rate_limit<T, F: Future<Output = Result<T, FetchError>>>(
     request: impl Fn() -> F,
     hidden: impl Fn(&T) -> Option<FetchError>,

@@ -110,8 +110,8 @@ where
     F: Future<Output = Result<A, Status>>,
 {
     let now = Instant::now();
-    // The time limit of an attempt is the connect timeout, because a member answers a local read at once and only
-    // connecting can be slow.
+    // The connect timeout serves as the time limit for the whole call. Connecting is the only slow step, because a raft
+    // member answers these reads at once from its own copy of the data.
     let until = deadline.min(now + limits::RPC_CONNECT_TIMEOUT).max(now + min_timeout);
     let mut rest = members.addresses().await?;
     let mut running = FuturesUnordered::new();
@@ -154,8 +154,8 @@ where
                 hedge_at += limits::META_HEDGE_AFTER;
                 let nearest = members.nearest();
                 if let Some(other) = rest.iter().position(|address| Some(address) == nearest.as_ref()) {
-                    // A concurrent call has meanwhile found that another member is the fastest, so only that member is
-                    // added.
+                    // The first member is slow to answer, and another call has meanwhile found a faster one. Call that
+                    // member too, instead of all the remaining ones.
                     running.push(start(rest.remove(other)));
                 } else if let Some(permit) = members.hedge() {
                     hedge = Some(permit);

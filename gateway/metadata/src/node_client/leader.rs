@@ -61,8 +61,8 @@ where
 {
     let mut queue: VecDeque<String> = members.leader().into_iter().collect();
     let mut addresses = members.addresses().await.map_err(CallFailure::NotExecuted)?;
-    // Members that timed out come last. Otherwise a write, which is never repeated, could time out at the same member
-    // each time.
+    // Members whose last call timed out are tried last. A write is not retried after a timeout, so every write would
+    // fail if a hanging member were always tried first.
     addresses.sort_by_key(|address| members.has_timed_out(address));
     queue.extend(addresses);
     let mut called: Vec<String> = Vec::new();
@@ -110,9 +110,9 @@ async fn try_member<A, F>(
 where
     F: Future<Output = Result<Response<A>, Status>>,
 {
-    // A repeatable call gets only part of the deadline, so that another member can still be tried if this one hangs. A
-    // write that cannot be repeated may use the whole deadline. Up to three times the recent latency is added, so that
-    // a slow network is not mistaken for a hang.
+    // A call that is safe to repeat gets a third of the leader timeout, so that time is left for another member if this
+    // one hangs. On a slow network it gets up to twice as long, depending on the recent latency. A call that must not
+    // be repeated gets all the time until `deadline`.
     let began = Instant::now();
     let attempt = limits::META_LEADER_TIMEOUT / 3;
     let attempt = attempt + attempt.min(3 * members.latency());
@@ -121,8 +121,8 @@ where
         SideEffects::None | SideEffects::Repeatable => deadline.min(began + attempt),
     };
     let answer = call_member(members, address, until, send).await;
-    // An unknown outcome counts as a timeout of this member. That includes a member that did answer, but could not
-    // reach the other nodes.
+    // The member is marked as timed out whenever it is unknown whether the call was executed. This also happens if the
+    // member replies that it could not reach the other raft nodes.
     match &answer {
         Err(CallFailure::Unknown(_)) => members.record_timeout(address),
         _ => members.clear_timeout(address),

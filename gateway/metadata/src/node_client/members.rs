@@ -36,8 +36,8 @@ struct MemberState {
     /// The member that answered first when all were called, and when that was.
     nearest: Option<(String, Instant)>,
     leader: Option<String>,
-    /// Members whose last call timed out. Only calls meant for the raft leader count. A leader causes such timeouts
-    /// when it is cut off from the other nodes, because it still believes that it leads.
+    /// The members that timed out when they were last called as the raft leader. This happens, for example, to a leader
+    /// that is cut off from the other nodes: it still accepts calls, but cannot complete them.
     timed_out: HashSet<String>,
     /// No member answered the last call.
     are_unreachable: bool,
@@ -208,7 +208,8 @@ impl Members {
         self.state.lock().timed_out.insert(address.to_owned());
     }
 
-    /// Clears the timeout mark of `address`, once a call meant for the raft leader has had a definite outcome there.
+    /// Removes `address` from the members that have timed out. Called when a call for the raft leader has clearly
+    /// succeeded or clearly failed at that address.
     pub(super) fn clear_timeout(&self, address: &str) {
         self.state.lock().timed_out.remove(address);
     }

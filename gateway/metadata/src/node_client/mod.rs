@@ -122,7 +122,7 @@ fn leases_client(channel: Channel) -> LeasesClient {
     LeasesClient::new(channel).max_decoding_message_size(limits::RPC_MESSAGE_MAX)
 }
 
-/// A request with a timeout that tells the member how long the caller waits.
+/// Builds a gRPC request with a `grpc-timeout` header, so that the server knows how long the caller will wait.
 fn bounded<T>(message: T, timeout: Duration, context: Option<TraceContext>) -> Request<T> {
     let mut request = traced_request(message, context);
     request.set_timeout(timeout);
@@ -189,8 +189,8 @@ impl MetaStore for GrpcMeta {
 #[async_trait]
 impl Leases for GrpcMeta {
     async fn open_session(&self, registration: &Registration) -> Result<SessionId, MetaError> {
-        // Repeating this command is harmless. The second execution replaces the gateway's first registration (session),
-        // whose ID was never received.
+        // This command is safe to retry if its response is lost. The retry opens a new session for this gateway, which
+        // replaces the unused session of the first attempt.
         let command = Command::OpenSession(registration.clone());
         metadata::session_opened(self.propose_with(command, SideEffects::Repeatable).await?)
     }
@@ -211,8 +211,8 @@ impl Leases for GrpcMeta {
     }
 
     async fn acquire(&self, request: AcquireRequest) -> Result<Acquired, MetaError> {
-        // Repeating this command is harmless. A gateway that acquires its own lease again gets a new token for the
-        // lease, which invalidates the token in the lost response.
+        // This command is safe to retry if its response is lost. If the first attempt has acquired the lease, the retry
+        // acquires it again with a new fencing token. The first token then becomes invalid.
         metadata::acquired(self.propose_with(Command::Acquire(request), SideEffects::Repeatable).await?)
     }
 

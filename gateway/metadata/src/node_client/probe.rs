@@ -18,8 +18,8 @@ use super::members::Members;
 use super::{bounded, meta_client};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time limit for probing the nodes and then asking one for the status of the group. A node reports that status late if
-/// another node does not answer.
+/// Total time limit for two steps: calling every node, and then asking one node for the status of the raft group. The
+/// second step can be slow, because that node waits for any member that does not answer.
 const TOTAL_TIMEOUT: Duration = Duration::from_millis(1200);
 
 /// The state of a node that has answered.

@@ -69,8 +69,8 @@ impl SegmentSource {
         self.first.after(limits::AUDIT_SEGMENT_AGE + Duration::from_millis(1))
     }
 
-    /// All records in this file are newer than the returned time. The margin is for summary records of repeated events:
-    /// they are written up to a minute after their timestamp.
+    /// A lower bound for the times of all records in this file. It lies two minutes before the file's first record,
+    /// because later lines can be older: a summary of repeated events is written up to a minute after its timestamp.
     fn start(&self) -> Timestamp {
         self.first.before(2 * MERGE_FOR)
     }

@@ -41,10 +41,11 @@ const AUDIT_QUERIES_MAX: usize = 4;
 
 /// Number of audit log files that one query reads concurrently and holds in memory.
 const CONCURRENT_READS: usize = 2;
-/// Bytes at the end of an audit log file that are cached in memory: some 200 records, or two of the largest pages.
+/// How many bytes at the end of an audit log file are cached in memory. This is about 200 records, enough for two pages
+/// of search results.
 const TAIL_BYTES: usize = 128 * 1024;
-/// A query caches the last lines of at most this many log files, newest first. For older files it caches only the times
-/// of their newest records.
+/// A query caches the last lines of only this many audit log files, beginning with the newest. For each older file it
+/// caches just the time of the newest record, so that later queries can tell whether to read the file.
 const TAILS_PER_QUERY: usize = 32;
 
 pub struct AuditReader {
@@ -93,8 +94,8 @@ pub struct AuditPage {
 }
 
 impl AuditSearch {
-    /// The time of the newest record before the cached last lines (`tail`) of a log file. `None` if no record before
-    /// those lines can match this search.
+    /// Only the last lines of a log file are cached (`tail`). This returns the time of the newest record in the rest of
+    /// the file, or `None` if the rest cannot contain a match for this search.
     fn newest_before(&self, tail: &SegmentTail) -> Option<Timestamp> {
         let newest =
             if self.filter.kind == Some(RecordKind::Change) { tail.earlier_change } else { tail.earlier_record };
@@ -288,9 +289,11 @@ impl AuditReader {
         Ok(true)
     }
 
-    /// Reads the part of a log file that a query searches first: normally its cached last lines. `number` is the file's
-    /// position in the query. No lines are cached beyond the first `TAILS_PER_QUERY` files, so those later files are
-    /// read whole if they may have a match.
+    /// Loads the lines of an audit log file that the query searches first. `number` counts the files of the query, from
+    /// the newest.
+    ///
+    /// For the first `TAILS_PER_QUERY` files, this normally returns the cached last lines. Older files have no cached
+    /// lines, so they are read completely if they may contain a match.
     async fn read_ahead(
         &self,
         source: &SegmentSource,

@@ -25,8 +25,8 @@ const EQUAL_RECORDS: u32 = 10;
 /// How long repeated events are counted before one merged audit record is written for them. If the process is killed,
 /// the counts of up to this period are lost.
 pub(super) const MERGE_FOR: Duration = Duration::from_mins(1);
-/// Maximum number of distinct pulls and changes that are remembered, so that repeats can share one audit record. If all
-/// of them are repeated, they take some 12 MiB.
+/// Maximum number of distinct events (pulls and configuration changes) that are remembered in order to detect repeats.
+/// Repeats of an event can share one audit record. In the worst case, the remembered events take about 12 MiB.
 const MERGE_MAX: usize = 16_384;
 /// Maximum number of clients whose daily bytes of audit records are tracked. Further clients are limited only by what
 /// is left of the gateway's daily total.
@@ -77,15 +77,18 @@ pub(super) struct EventMerger {
     /// When the first event in `events` was added.
     began: Timestamp,
     day: Day,
-    /// Today's bytes of audit records. The first index is pull or configuration change, and the second is anonymous or
-    /// signed-in client. Separate counts keep a flood of one kind from reducing the detail of the other kinds.
+    /// The bytes of audit records written today, indexed as `[is_configuration_change][is_signed_in]`. Records get less
+    /// detailed as their count nears the daily limit. With four separate counts, a flood of anonymous pulls, for
+    /// example, does not affect the other kinds of record.
     bytes: [[DailyBytes; 2]; 2],
 }
 
 impl DailyBytes {
-    /// How detailed a client's next audit record is. `most` is the daily limit in bytes for all clients together. A
-    /// client gets full records while its own bytes are less than half of what is left of that limit, so that other
-    /// clients always have space.
+    /// Decides how detailed a client's next audit record is. `most` is the daily limit in bytes for all clients
+    /// together.
+    ///
+    /// A client gets full records as long as the unused part of that limit is more than twice what the client has used
+    /// today. One client therefore cannot use up the space of the others.
     fn detail(&self, client: u64, most: u64) -> Detail {
         let used = self.by_client.get(&client).copied().unwrap_or_default();
         let free = most.saturating_sub(self.total);
@@ -233,8 +236,9 @@ fn client_hash(event: &AuditEvent) -> u64 {
             seeded.hash_one((principal.kind, principal.token, principal.account, network))
         }
         AuditEvent::Change(record) | AuditEvent::AccessChange(record) => seeded.hash_one((
-            // The group (tenant) is part of the hash, because the system principal writes records for all groups.
-            // Otherwise one group could use up that principal's whole share of the log.
+            // Each client has a limited share of the audit log. The system principal records changes for all groups
+            // (tenants), so it counts as a separate client for each group. Otherwise one group's changes could use up
+            // the share for all groups.
             record.group,
             &record.principal.kind,
             record.principal.id,

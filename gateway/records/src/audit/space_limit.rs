@@ -10,12 +10,14 @@ use roadstead_proto::limits::AUDIT_SEGMENT_BYTES;
 
 /// The size limit of the audit log if the object store has no known size limit: about half a billion records.
 pub const AUDIT_MAX_BYTES: u64 = 50_000_000_000;
-/// The uncompressed records of one day may take at most the audit log's size limit divided by this. Compression shrinks
-/// them to about a seventh, so the log reaches back for weeks, whatever clients do.
+/// The size limit of the audit log is divided by this number to get the daily limit for uncompressed records. Records
+/// compress to about a seventh, so the log holds several weeks even if every day reaches its limit.
 const DAYS_MIN: u64 = 4;
-/// Daily limit, in bytes per group (tenant), for the audit records of changes that affect access: about 50,000 changes.
-/// It applies however large the log may be. It also limits how many registries and upstreams a group can create and
-/// delete. That matters because their statistics are kept after deletion.
+/// Daily limit, in bytes per group (tenant), for the audit records of configuration changes that affect access. It
+/// allows about 50,000 changes, and does not grow with the size of the log.
+///
+/// Indirectly, this also limits how many registries and upstreams a group can create and delete in a day. Each of them
+/// leaves statistics behind after its deletion.
 const ACCESS_CHANGES_MAX_BYTES: u64 = 32 * 1024 * 1024;
 
 /// The space that a file of this size takes on a disk, rounded up to whole blocks.
@@ -57,7 +59,8 @@ impl AuditSpace {
         self.limit.load(Ordering::Relaxed)
     }
 
-    /// The size of the stored audit files, at most the limit. Until the size has been measured, this is the limit.
+    /// The total size of the audit files in the object store, capped at the log's size limit. Returns the size limit if
+    /// the files have not been measured yet.
     pub fn stored(&self) -> u64 {
         self.stored.load(Ordering::Relaxed).min(self.limit())
     }
@@ -76,9 +79,11 @@ impl AuditSpace {
         (self.limit() / DAYS_MIN / self.gateways.load(Ordering::Relaxed)).max(AUDIT_SEGMENT_BYTES / 4)
     }
 
-    /// Counts `bytes` of audit records for a group's (tenant's) changes that affect access. Returns the group's total
-    /// for today and its allowance. The allowance is what all groups together have left of the daily limit, at most
-    /// `ACCESS_CHANGES_MAX_BYTES`.
+    /// Adds `bytes` to today's audit records of a group (tenant). Only records of configuration changes that affect
+    /// access are counted here.
+    ///
+    /// Returns the group's total for today, and the most that this total may reach. That maximum is the unused part of
+    /// the gateway's daily limit, capped at `ACCESS_CHANGES_MAX_BYTES`.
     pub(super) fn add_access_change(&self, today: Day, group: GroupId, bytes: u64) -> (u64, u64) {
         let (day, by_group) = &mut *self.access_changes.lock();
         if std::mem::replace(day, today) != today {

@@ -162,7 +162,8 @@ impl AuditSpool {
 impl ActiveSpoolFile {
     fn has_room_for(&self, line: &SpoolLine) -> bool {
         let is_small = self.bytes + line.bytes.len() as u64 <= limits::AUDIT_SEGMENT_BYTES;
-        // Readers rely on this: all records of a file are within `limits::AUDIT_SEGMENT_AGE` of its first.
+        // Every record must be less than `limits::AUDIT_SEGMENT_AGE` newer than the first record of its file. Searches
+        // rely on this to skip files by their start time.
         self.bytes == 0 || (is_small && line.at.since(self.first) < limits::AUDIT_SEGMENT_AGE)
     }
 }
@@ -238,8 +239,9 @@ pub(super) fn files(dir: &Path) -> io::Result<Vec<SpoolFile>> {
 }
 
 pub(super) fn closed_files(dir: &Path, active: &ActiveSegment) -> io::Result<Vec<SpoolFile>> {
-    // The name of the file that is being written is read both before and after the listing, and both names are
-    // excluded. A file that is closed in between is returned by the next call.
+    // The file that is being written must not be returned. The writer may switch files during the listing, so its
+    // current file is looked up both before and after, and both are left out. If the first one has just been closed,
+    // the next call returns it.
     let name = active.name();
     let mut spool_files = files(dir)?;
     spool_files.retain(|file| Some(&file.name) != name.as_ref() && Some(&file.name) != active.name().as_ref());

@@ -69,8 +69,8 @@ pub(super) fn time_of(line: &[u8]) -> Option<Timestamp> {
     iso8601::parse(std::str::from_utf8(rest.split(|byte| *byte == b'"').next()?).ok()?)
 }
 
-/// Whether the line is certainly the record of a pull. The searched text cannot occur within a string value, because
-/// its quotes would be escaped there.
+/// Whether a JSON line is certainly the record of a pull, checked without parsing it. A string value cannot cause a
+/// false match of `"kind":"pull"`, because quotes inside a string are escaped.
 pub(super) fn is_pull(line: &[u8]) -> bool {
     std::str::from_utf8(line).is_ok_and(|line| line.contains(r#""kind":"pull""#))
 }

@@ -179,7 +179,8 @@ impl AuditWriter {
         self.append(lines).await;
     }
 
-    /// Repeats of a pull or change are at first only counted. This writes one audit record for each such count.
+    /// Writes the summary records for repeated events. If the same pull or configuration change occurs many times, its
+    /// repeats are counted in memory, and get one audit record together.
     async fn write_merged(&mut self) {
         let snapshot = self.snapshots.current();
         let lines = self.merger.take(|event| encode(event, &self.gateway, &snapshot));

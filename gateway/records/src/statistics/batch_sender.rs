@@ -37,8 +37,8 @@ pub(crate) trait Buffer: Send + 'static {
     fn take_commands(&mut self) -> Vec<Command>;
 }
 
-/// Sends the content of a [`Buffer`]. A command is repeated until the metadata confirms it. A command that has timed
-/// out may have been applied nevertheless, and then counts twice.
+/// Sends the items of a [`Buffer`] to the metadata store, and retries each write until it is confirmed. Delivery is at
+/// least once: if a write times out after it was applied, the retry counts its items a second time.
 pub(crate) struct BatchSender<B> {
     meta: Arc<dyn MetaStore>,
     buffer: Mutex<B>,

@@ -18,8 +18,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::batch_sender::{BatchSender, Buffer};
 
-/// The buffer of usage counts is sent to the metadata early once it covers this many cache entries. At twice this size,
-/// uses of further entries are not counted.
+/// When the uses of this many cache entries are buffered, they are sent to the metadata without waiting for the next
+/// interval. The buffer holds at most twice this many entries, and ignores the uses of any others.
 const TOUCH_BATCH_MAX: usize = 10_000;
 
 /// Buffers the uses of cache entries and tokens, and sends them to the metadata in batches.

@@ -17,8 +17,8 @@ use roadstead_proto::records::statistics::Counts;
 
 use crate::audit::record::PullRecord;
 
-/// Maximum number of remembered tag requests. Each is kept until the same client downloads the manifest, so few stay
-/// for long.
+/// Maximum number of tag requests that are remembered in order to match them with the manifest download of the same
+/// pull. A small number suffices, because that download normally follows at once and removes the entry.
 const LOOKUPS_MAX: usize = 256;
 
 /// A request, with the amounts that it adds to the statistics (pulls, hits, failures, bytes).
@@ -30,13 +30,13 @@ pub(super) struct CountedRequest<'a> {
     pub(super) tag: Option<Tag>,
 }
 
-/// Recent requests that a client may follow up with another request of the same pull: requests for a tag, and failed
-/// HEAD requests. They are kept so that the pull is counted only once. The newest is last.
+/// Recent requests for a tag and recent failed HEAD requests, oldest first. A client usually follows such a request
+/// with a GET for the same image. Matching the two lets the statistics count them as one pull.
 #[derive(Default)]
 pub(super) struct OpenLookups(VecDeque<PullRecord>);
 
-/// Whether a cache status counts as a hit. That includes copies from another region and tags served past their validity
-/// to save the rate limit, because they needed no upstream request.
+/// Whether a cache status counts as a hit, which means that no upstream request was needed. `copied` content came from
+/// another region. A `stretched` tag had expired, but was served anyway to save the upstream's rate limit.
 fn is_hit(cache: &str) -> bool {
     matches!(cache, "hit" | "stretched" | "copied")
 }

@@ -135,9 +135,11 @@ impl RunningStory {
             || (duration >= SLOW_BODY && self.sent < duration.as_secs().saturating_mul(SLOW_BYTES_PER_SECOND))
     }
 
-    /// Picks the event (`Step`) that best explains why the request failed or was slow. `None` if the request had no
-    /// problem worth recording. A client that disconnects is taken to have cancelled its pull, which is no problem,
-    /// unless it had waited long.
+    /// Picks the event (`Step`) that best explains why the request failed or was slow. Returns `None` if the request
+    /// had no problem.
+    ///
+    /// A client's disconnect counts as a problem only if the request was slow. Otherwise the user has probably just
+    /// cancelled the pull.
     fn explanation(&self, steps: &[Step], after: Duration) -> Option<Step> {
         let at_end = |cause, text| Some(Step { after, ..Step::failure(cause, text) });
         if self.failure.is_some() {
@@ -150,8 +152,8 @@ impl RunningStory {
         if !self.is_complete && !self.is_slow(after) {
             return None;
         }
-        // An error of the object store is reported as the cause only if there is no other error, because it does not
-        // delay a pull.
+        // The first error is reported as the cause, but errors of the object store come last. Such an error is rarely
+        // the cause, because the pull continues without the store.
         let faults = steps.iter().filter(|step| step.cause.is_some());
         let fault = faults.min_by_key(|step| step.cause == Some(Cause::Storage)).cloned();
         fault.or_else(|| match (self.is_complete, self.is_slow(after)) {
@@ -193,8 +195,8 @@ impl RunningStory {
     }
 
     /// The group (tenant) that may read the diagnostic record of this request. Normally this is the group that owns the
-    /// registry. If a signed-in client has no access to that group, its own group is used, so that it cannot flood the
-    /// records of another group.
+    /// registry. For a signed-in client without access to that group, it is the client's own group. This keeps such a
+    /// client from flooding another group's records.
     fn group(&self) -> Option<GroupId> {
         let of_registry = self.request.registry.and_then(|id| self.log.group_of(id));
         match &self.principal {

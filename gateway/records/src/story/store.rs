@@ -169,8 +169,9 @@ impl StoryLog {
         };
         let causes = found.causes.clone();
         found.search(query, unsent);
-        // If the metadata's answer is up to date, its counts by cause replace the merged ones. Most of the `unsent`
-        // records have reached the metadata by now, and would otherwise be counted twice.
+        // The merge above has added this gateway's `unsent` records to the counts per cause. If the metadata's answer
+        // is up to date, it already includes most of those records. Its counts are then restored, so that no record is
+        // counted twice.
         if is_complete {
             found.causes.extend(causes);
         }

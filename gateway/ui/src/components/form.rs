@@ -19,8 +19,8 @@ impl Form {
         Self { values, error: None }
     }
 
-    /// The submitted form with its error, so that the visitor can correct it. 401, 403 and 404 are returned as errors
-    /// instead, because other values would not fix them.
+    /// Builds the form again from the submitted values and their error, so that the visitor can correct them. Returns
+    /// `Err` for a 401, 403 or 404, which no change of the values would fix.
     pub fn refused(values: &Fields, error: PageError) -> Result<Self> {
         match error.status.as_u16() {
             401 | 403 | 404 => Err(error),
@@ -45,8 +45,8 @@ impl Form {
         self.field(Control::Input("number"), name, label)
     }
 
-    /// A field for a user name, or a masked field if `name` is `password`. Unlike an `<input>`, it keeps the line
-    /// breaks of a pasted key.
+    /// A field for a user name or password. It is masked if `name` is `password`. It is a `<textarea>`, because an
+    /// `<input>` would remove the line breaks from a pasted key.
     pub fn credential<'a>(&'a self, name: &'a str, label: &'a str) -> Field<'a> {
         self.field(Control::Credential, name, label)
     }

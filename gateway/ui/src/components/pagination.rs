@@ -45,8 +45,9 @@ impl Pager {
         Self { range, position: format!("{first} to {end} of {total}"), links }
     }
 
-    /// Shows the first `rows` rows with a link to all of them, or a normal page if the query has a page number. `name`
-    /// is the query parameter, and also the plural noun in the link.
+    /// Shows only the first `rows` rows, followed by a link such as "All 30 tags". If the query has a page number,
+    /// shows that page instead. `name` (here `tags`) is both the noun in the link and the query parameter for the page
+    /// number.
     pub fn first(rows: usize, path: &str, query: &Fields, name: &str, total: usize) -> Self {
         if query.has(name) || total <= rows {
             return Self::page(path, query, name, total);

@@ -72,8 +72,8 @@ async fn show(visit: Visit) -> Result {
     visit.page("Audit log", &AuditPage { visit: &visit, headline, form, filters, rows, older, csv })
 }
 
-/// The value of the audit filter `principal` that selects the pulls of a team. A person's account (`person:…`) is
-/// passed unchanged, and any other team gets the prefix `team:`.
+/// Converts a team name to a value for the audit log's `principal` filter, by adding the prefix `team:`. A name that
+/// begins with `person:` denotes a single person, and is returned unchanged.
 pub fn of_team(team: &str) -> String {
     if team.starts_with("person:") { team.to_owned() } else { format!("team:{team}") }
 }

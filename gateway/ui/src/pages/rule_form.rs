@@ -80,8 +80,8 @@ async fn page(visit: &Visit, registry: &FullRegistry, values: &Fields, refusal: 
             Err(refused) if refused.status.is_client_error() => {
                 error = Some(refused.message.strip_prefix("rule 1: ").map(field_error).unwrap_or(refused));
             }
-            // A server error is ignored when the rule is tried on past pulls. Adding a rule, such as a pin that rolls
-            // back a bad image, must work while the statistics are unavailable.
+            // If the preview of affected pulls fails with a server error, the form is shown without it. An urgent rule,
+            // such as the rollback of a bad image, must not depend on the statistics being available.
             trial => tried = Some((query.rule, trial.ok())),
         }
         let former = Rule::displaced(&registry.rules, rule).map(|former| short(&former.to_string()));

@@ -60,7 +60,8 @@ impl Hit {
 #[template(path = "hits.html")]
 struct Hits {
     found: Vec<Hit>,
-    /// Suggestions besides the actual matches, such as looking the text up as the error of a failed pull.
+    /// Suggested actions that are listed in addition to the matches. One example is to search the failed pulls for the
+    /// text.
     offers: Vec<Hit>,
 }
 
@@ -79,8 +80,8 @@ async fn show(visit: Visit) -> Result {
     let text = if visit.form.has("q") { visit.form.text("q") } else { visit.query.text("q") };
     let hits = search(&visit, text).await;
     if visit.is_partial() {
-        // A failure is shown as a search result, because a full error page would be inserted into the search dialog
-        // with its whole layout.
+        // The search dialog inserts this response into the current page, where a full error page would not fit. So a
+        // failure is rendered as a search result.
         let retry = Fields::default().with("q", text).link("/ui/search");
         let failed = |_| Hits { found: Vec::new(), offers: vec![Hit::new(retry, "The search failed", "see why")] };
         return Ok(Html(hits.unwrap_or_else(failed).render()?).into_response());

@@ -64,8 +64,8 @@ pub async fn explain(visit: &Visit, text: &str) -> Result {
         Err(error) if error.status.is_server_error() => return Err(error),
         Err(error) => (None, Form::refused(&query, error)?),
     };
-    // A posted text is redirected to a URL that can be shared. That URL contains only the request ID or the search
-    // terms, and not the pasted text.
+    // After a POST, the browser is redirected to a URL that the visitor can share. That URL contains only the request
+    // ID or the search terms, and not the pasted text.
     let is_posted = visit.form.iter().next().is_some();
     if let (Some(why), Some(terms)) = (why.as_ref().filter(|why| is_posted && why.cause.is_some()), &terms) {
         let shared = why.stories.first().filter(|_| why.is_certain).map_or(terms, |story| &story.request_id);
@@ -150,9 +150,8 @@ impl<'a> WhyPage<'a> {
     }
 }
 
-/// A chart of the recent failed requests to one registry. `story`, the record of a failed pull, names that registry.
-/// The chart includes failures of all causes, because the statistics only tell refusals by rules apart from other
-/// failures.
+/// A chart of the recent failures at the registry of the failed pull `story`. If a rule refused that pull, the chart
+/// shows all refusals by rules, and otherwise all other failures. The statistics have no finer breakdown by cause.
 async fn failures_over_time(visit: &Visit, story: &Story) -> Option<Chart> {
     // There is no chart for sign-in failures and invalid requests, because they are rejected before the statistics
     // count them.
@@ -193,8 +192,8 @@ fn chart(name: &'static str, failures: &[(Timestamp, u64)], clock: LocalClock) -
     })
 }
 
-/// The text that completes "The pull failed because …". Some causes also get their own advice, because the API's advice
-/// names a command instead of a page.
+/// Returns the text that completes "The pull failed because …", and optional advice. That advice replaces the API's
+/// advice, which is written for users of the command line.
 fn words(cause: Cause, upstream: &str) -> (String, Option<&'static str>) {
     let later = Some("Nothing is wrong with your job or your token. Pull again later.");
     let (reason, advice) = match cause {

@@ -1,8 +1,8 @@
 //! One-time sign-in links.
 //!
-//! There are two kinds. The server prints one link at its first start. Its code is random, and exists only in the
-//! memory of that process. The link from `roadstead ui` has the encrypted token as its code, so it works at every
-//! gateway; the metadata records that it was used.
+//! There are two kinds. The first is printed by the server when it first starts. It contains a random code that only
+//! that process knows. The second is created by the command `roadstead ui`. It contains an encrypted API token, so it
+//! works at every gateway, and the metadata store records that it was used.
 
 use std::sync::Arc;
 
@@ -149,8 +149,9 @@ async fn open(
     }
 }
 
-/// Whether the visitor opened the link from outside the browser. Only then does it sign in without a confirmation. A
-/// click on another site, a preview or a prefetch must not use up the one-time code.
+/// Whether the visitor opened the sign-in link directly, for example from a terminal or the address bar. Only such a
+/// request signs in without a confirmation page. A click on another site, a preview or a prefetch must not use up the
+/// one-time code.
 fn is_direct(method: &Method, headers: &HeaderMap) -> bool {
     let is_from_outside = headers.get("sec-fetch-site").is_some_and(|site| site == "none");
     method == Method::GET && is_from_outside && !headers.contains_key("sec-purpose")

@@ -1,9 +1,11 @@
-//! The pages that begin and end a session.
+//! The pages for signing in and out.
 //!
-//! A session is an encrypted cookie. It holds the visitor's token, or after OpenID Connect a JWT with an audience of
-//! its own. Every gateway can read it, and a sign-in writes no metadata. Each request checks the token (or the rule
-//! that gave the OIDC user a role) again, so revoking it ends the session. A sign-out is a row in the metadata that
-//! each request looks up.
+//! A session is an encrypted cookie that every gateway can read, so signing in writes nothing to the metadata store.
+//! The cookie holds the visitor's API token. After a sign-in by OpenID Connect, it holds a JWT issued for the web
+//! interface instead.
+//!
+//! Each request checks the session again. The session ends if its token is revoked, or if the rule that gave the OIDC
+//! user a role is removed. It also ends with a sign-out, which is recorded in the metadata store.
 
 mod link;
 mod provider;
@@ -68,8 +70,8 @@ async fn show(
     visit: Option<Extension<Visit>>,
 ) -> Result {
     let mut response = page(&backend, &browser, None)?;
-    // The cookie of an ended session is deleted. If its token was revoked, every further request with it would be
-    // counted as a refused sign-in.
+    // If the browser still has the cookie of an ended session, delete it. The cookie may hold a revoked token, and each
+    // request with that token would count as a failed sign-in.
     if visit.is_none() && SESSION.get(&backend.keyring, &browser).is_some() {
         response.headers_mut().append(SET_COOKIE, SESSION.delete(&browser));
     }

@@ -20,8 +20,8 @@ fn audit_limit_of_budget(budget: u64) -> u64 {
     percent(budget, AUDIT_PART)
 }
 
-/// The size limit of the audit log on a volume. It depends only on the volume's total size, so that other files do not
-/// displace records.
+/// The size limit of the audit log on a volume. It is based on the volume's total size and not on its free space, so
+/// audit records are not deleted when other files fill the volume.
 fn audit_limit_of_volume(volume: Volume) -> u64 {
     audit_limit_of_budget(percent(volume.total, VOLUME_IN_USE))
 }

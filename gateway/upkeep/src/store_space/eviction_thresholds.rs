@@ -6,8 +6,8 @@ use roadstead_storage::free_space::Volume;
 /// Eviction begins when the store reaches this percentage of its size limit. It begins before the store is full,
 /// because deletions take some seconds.
 const HIGH_MARK: u64 = 92;
-/// Eviction ends when the remaining objects take this percentage of the store's size limit. In a measurement, the hit
-/// ratio with this value was 4 % below that of an ideal cache of the same size. With a value of 80, it was 8 % below.
+/// Eviction stops when the store has shrunk to this percentage of its size limit. A lower value costs cache hits:
+/// compared with an ideal cache, the measured hit ratio was 4 % lower at 89, and 8 % lower at 80.
 const LOW_MARK: u64 = 89;
 /// Share of a volume that may be in use if no storage budget is set, in percent. This is the kubelet's default
 /// threshold for deleting images.
@@ -33,8 +33,9 @@ impl Marks {
         Self { limit: budget, high: percent(budget, HIGH_MARK), low: percent(budget, LOW_MARK) }
     }
 
-    /// The thresholds for a store that takes `stored` bytes of a volume, chosen so that the volume stays below 85 %. If
-    /// other files take more than 80 % of the volume, the store may use a quarter of the rest.
+    /// The eviction thresholds for a store that shares a volume with other files, and currently takes `stored` bytes.
+    /// They keep the volume below 85 % full. If the other files alone fill more than 80 %, the store may still use a
+    /// quarter of the remaining space.
     pub fn of_volume(volume: Volume, stored: u64) -> Self {
         let others = volume.total.saturating_sub(volume.free).saturating_sub(stored);
         let rest = volume.total.saturating_sub(others);

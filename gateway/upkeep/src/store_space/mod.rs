@@ -1,12 +1,13 @@
-//! Keeps the object store of a region within its limit, and deletes the objects that are no longer needed.
+//! Keeps the object store of a region within its size limit, and deletes the objects that are no longer needed.
 //!
-//! Every gateway follows the list of retired objects (those due for deletion), starts no new reads of them, and reports
-//! with its heartbeats which of them it still reads. One gateway of each region, the *keeper*, evicts and deletes. It
-//! is the one that has been in the cluster longest. All its work can be repeated, so two keepers for a moment do no
-//! harm, and another gateway continues when the keeper dies.
+//! An object is first *retired*, which means scheduled for deletion. Gateways start no new reads of retired objects,
+//! and report in their heartbeats which ones they are still reading. The longest-running gateway of the region, the
+//! *keeper*, evicts images and deletes the retired objects that nobody reads. Its work is idempotent, so it is harmless
+//! if two gateways briefly act as keeper, and another gateway can take over at any point.
 //!
-//! `roadstead_state::stored::objects` decides when an object is retired, and `roadstead_state::stored::eviction_and_protection` which
-//! one is evicted next. [`roadstead_cache::stored_objects`] counts reads.
+//! `roadstead_state::stored::objects` decides when an object is retired.
+//! `roadstead_state::stored::eviction_and_protection` chooses what to evict. [`roadstead_cache::stored_objects`] counts
+//! reads.
 
 mod audit_log_size_limit;
 mod bucket_owner;
@@ -48,13 +49,13 @@ pub use bucket_owner::{BucketOwner, OwnerError};
 pub use eviction_thresholds::Marks;
 pub use scrub_and_gc::{ListedObjects, ScrubError, Scrubber, VerifiedObjects};
 
-/// Length of one round of verifying stored objects, and of the pause between rounds. Before each round, the store is
-/// compared with the metadata if that is due.
+/// The background verification of stored objects runs for this long, and then pauses for as long. After each pause, the
+/// store is also searched for unreferenced objects if that is due.
 const SCRUB_EVERY: Duration = Duration::from_mins(10);
 /// Bytes per second that are read to verify stored objects: one percent of a core, and 170 GB a day.
 const VERIFIED_PER_SECOND: u64 = 2 * 1024 * 1024;
-/// Pause after an eviction that could not free enough space, because too many images are configured as exempt from
-/// eviction. Images that are pulled meanwhile can be evicted by the next attempt.
+/// Pause after an eviction that freed too little space because the remaining images are protected from eviction. By the
+/// next attempt, new pulls may have added images that can be evicted.
 const EVICTION_PAUSE: Duration = Duration::from_secs(30);
 /// Eviction skips protected images, and checks them again at this interval. A protected tag may have moved to a new
 /// digest, so that its former content can be evicted.
@@ -106,18 +107,19 @@ pub async fn evict(meta: &dyn MetaStore, step: Command) -> Result<Evicted, MetaE
 /// State that is kept between two checks of the store, so that work is not repeated.
 #[derive(Default)]
 struct KeeperProgress {
-    /// The revision of the configuration at the last check for invalidated cache entries.
+    /// The configuration revision for which invalidated cache entries were last removed. A configuration change can
+    /// invalidate entries, for example by deleting their upstream.
     configuration: Option<Revision>,
     next_eviction: Option<Instant>,
-    /// Eviction skips protected images. This is when it was last told to check them again. It is `None` at startup, so
-    /// that this happens at once: the list of protected images may have changed while this process was not running.
+    /// When the images that are protected from eviction were last re-evaluated. It is `None` at startup, which triggers
+    /// a re-evaluation at once: the configured protections may have changed while this process was not running.
     protected_forgotten_at: Option<Instant>,
     next_owner_check: Option<Instant>,
     is_full: bool,
     /// The gateways of the region at the last check.
     sessions: BTreeSet<SessionId>,
-    /// When a gateway of the region was last found to have stopped. The first check sets it too, because a gateway may
-    /// have stopped just before this one started.
+    /// When this gateway last noticed that another gateway of the region had stopped. The first check after startup
+    /// also sets it, in case one stopped shortly before.
     gateway_ended_at: Option<Instant>,
     protected: LogLimit,
     undeleted: LogLimit,
@@ -133,8 +135,9 @@ impl KeeperProgress {
         self.sessions = sessions;
     }
 
-    /// Whether a client may still have a presigned URL for an object from a stopped gateway. The object was scheduled
-    /// for deletion `retired_for` ago. Running gateways report their URLs, but stopped ones cannot.
+    /// Whether an object must be kept because a client may still have a valid presigned URL for it. This concerns only
+    /// URLs from a gateway that has stopped, because running gateways report theirs. `retired_for` is the time since
+    /// the object was scheduled for deletion.
     fn may_have_url(&self, retired_for: Duration, url_expiry: Duration) -> bool {
         retired_for < url_expiry && self.gateway_ended_at.is_some_and(|at| at.elapsed() < url_expiry)
     }
@@ -162,10 +165,9 @@ impl SpaceManager {
     /// Periodically compares the store with the metadata, and verifies stored objects. Never returns.
     async fn scrub(&self) {
         let mut compared_at: Option<Instant> = None;
-        // Where the verification of stored objects continues: `Some(Some(digest))` after that digest, `Some(None)` at
-        // the beginning, and `None` when the pass is complete. Each comparison of the store with the metadata starts a
-        // new pass unless one is running. A pass may take longer than this process runs, so the first one begins at a
-        // random digest.
+        // The cursor of the pass that verifies all stored objects. `Some(Some(digest))` continues after that digest,
+        // `Some(None)` starts at the beginning, and `None` means that the pass is complete. The first pass starts at a
+        // random digest. Otherwise, with frequent restarts, the last objects would never be verified.
         let mut verified = Some(Some(Digest::sha256(&self.scrubber.clock.now().0.to_be_bytes())));
         loop {
             tokio::time::sleep(SCRUB_EVERY.min(self.settings.unknown_after)).await;
@@ -239,7 +241,8 @@ impl SpaceManager {
             let has_dropped = self.drop_invalidated_entries().await?;
             progress.configuration = Some(configuration);
             if has_dropped {
-                // Less space is in use now, so it is read again before anything is evicted.
+                // Removing the entries has freed space. Returning `true` makes the caller check the store's size again
+                // before anything is evicted.
                 return Ok(true);
             }
         }
@@ -255,8 +258,8 @@ impl SpaceManager {
             && progress.next_eviction.is_none_or(|at| Instant::now() >= at)
         {
             let evicted = self.evict(live_bytes).await?;
-            // If too little was evicted, the store's size is read again before that is reported: a user may have
-            // deleted images in the meantime.
+            // Before warning that the eviction freed too little, read the store's size again: a user may have deleted
+            // images in the meantime.
             if usage.live_bytes.saturating_sub(evicted) > live_bytes
                 && self.close_retired().await?.live_bytes > live_bytes
             {
@@ -280,8 +283,8 @@ impl SpaceManager {
             let checked = self.scrubber.owner.check().await;
             let checked =
                 checked.inspect_err(|error| debug!(%error, "the object store is not known to be this cluster's"));
-            // A failed check is repeated soon, because another gateway may meanwhile make this cluster the owner of the
-            // store.
+            // After a failed check, the next one follows soon. The store may belong to another cluster now, but be
+            // handed over to this one at any time.
             progress.next_owner_check =
                 Some(Instant::now() + checked.map_or(limits::BUCKET_RETRY_PAUSE, |()| limits::SLOW_CHECK_EVERY));
         }
@@ -354,9 +357,9 @@ impl SpaceManager {
 
     /// Deletes the objects that are due for deletion, unless a gateway of the region still reads them.
     ///
-    /// `members` holds each gateway's report of the objects that it reads, and must be fetched before this call. If a
-    /// gateway has stored an object again since its report, the metadata that is read here then shows it as in use, and
-    /// it is kept.
+    /// `members` holds the gateways' reports of the objects that they read. It must be fetched before this call, so
+    /// that the metadata read here is newer than the reports. An object that a gateway has stored again since its
+    /// report then appears as in use, and is kept.
     async fn delete_retired(&self, members: &[FleetMember], progress: &KeeperProgress) -> Result<bool, MetaError> {
         let Some((released, read)) = released_by_all(members) else { return Ok(false) };
         let region = self.session.region().clone();
@@ -392,9 +395,9 @@ impl SpaceManager {
     }
 }
 
-/// Combines the gateways' reports on which objects may be deleted. Returns a position in the raft log, and the objects
-/// that some gateway still reads. Any other object that was scheduled for deletion up to that position can be deleted.
-/// `None` if a gateway has not reported yet.
+/// Combines the gateways' reports to find out which objects can be deleted. Returns the raft log position that all
+/// gateways have processed, and the objects that are still being read. An object can be deleted if its deletion was
+/// scheduled by that position, and nobody reads it. `None` if a gateway has not reported yet.
 fn released_by_all(members: &[FleetMember]) -> Option<(Revision, HashSet<ObjectKey>)> {
     let reports: Vec<&Report> = members.iter().map(|member| member.report.as_ref()).collect::<Option<_>>()?;
     let released = reports.iter().map(|report| report.released).min()?;

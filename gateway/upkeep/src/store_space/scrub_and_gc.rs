@@ -90,9 +90,9 @@ impl Scrubber {
         if delete {
             self.owner.check().await?;
         }
-        // The ages of objects are measured with the store's clock, because their timestamps come from it. Reading that
-        // clock needs a write to the store; if that fails, this gateway's clock is used. If this gateway's clock is
-        // known to be wrong, the time is zero, so that no object counts as old.
+        // The current time is taken from the object store, because the objects' timestamps come from its clock. If that
+        // fails, this gateway's clock is the fallback. If the gateway's clock is known to be wrong, `now` is zero, so
+        // that no object looks old enough to delete.
         let own = || self.clock.compare().map_or_else(|| self.clock.now(), Result::unwrap_or_default);
         let now = self.store.time().await.ok().flatten().unwrap_or_else(own);
         if delete {

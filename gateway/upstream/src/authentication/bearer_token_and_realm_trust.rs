@@ -173,9 +173,9 @@ impl UpstreamTokens {
         })
     }
 
-    /// Builds the `Authorization` header for a challenge. `refused` is a token that the registry has just rejected, and
-    /// is not used again. An empty `scope` marks a connection test, which bypasses the token cache and the backoff
-    /// after a refused password.
+    /// Builds the `Authorization` header that answers a challenge. If the registry has just rejected a token, the
+    /// caller passes it as `refused`, and it is not reused. An empty `scope` means a connection test. A test ignores
+    /// cached tokens, and runs even while sign-ins are paused after a wrong password.
     pub(crate) async fn answer(
         self: &Arc<Self>,
         view: &UpstreamView,
@@ -241,8 +241,8 @@ impl UpstreamTokens {
             return Ok(fetch.without_repository().await?.map(fresh));
         }
         let flight = self.flights.run(fetch.key.clone(), move || async move {
-            // The concurrency slots are held until the result of the token request is recorded, even if no client waits
-            // for it any more.
+            // The slots of the concurrency limits are moved into the shared token request. They are thus held until it
+            // ends, even if all waiting clients have disconnected.
             let _slots = (slot, turn);
             fetch.for_repository().await
         });
@@ -289,14 +289,14 @@ impl TokenFetch {
                 if signed_in && response.may_refuse_password() {
                     match guard.check_password(&self.account, async { self.without_repository().await.map(drop) }).await
                     {
-                        // The extra request that checks the password got 400, because the token endpoint requires a
-                        // scope. Such an endpoint answers a wrong password with 401. The first token request got 403
-                        // instead, so the account just has no access to the repository.
+                        // The token request got 403, and the password check got 400. The 400 means that this endpoint
+                        // requires a scope, and such an endpoint answers a wrong password with 401. So the password is
+                        // right, and the account just has no access to the repository.
                         Err(UpstreamFault::Status { status: StatusCode::BAD_REQUEST, .. })
                             if response.status == StatusCode::FORBIDDEN => {}
-                        // The extra request that checks the password got an error status, which proves nothing. The
-                        // error of the first token request, `response`, is reported instead, so that the check does not
-                        // count as an outage.
+                        // The password check failed with an unrelated status, so it says nothing about the password.
+                        // The error of the original token request is returned, because the check's error could count as
+                        // an outage.
                         Err(UpstreamFault::Status { .. } | UpstreamFault::RateLimited { .. }) => {
                             return Err(response.fault());
                         }
@@ -308,9 +308,9 @@ impl TokenFetch {
         }
     }
 
-    /// Checks the password by requesting a token without a scope, as `docker login` does. Some endpoints refuse such a
-    /// request for any password. In that case, the password is checked with a token request for a repository that is
-    /// known to work. A connection test uses an invented repository if none is known.
+    /// Checks the password by requesting a token without a scope, as `docker login` does. Some endpoints always refuse
+    /// that, so a second request asks for a repository that has worked before. If there is no such repository, a
+    /// connection test uses a made-up name.
     async fn without_repository(&self) -> TokenFetchResult {
         let is_test = self.key.scope.is_empty();
         let first = match self.request("").await? {

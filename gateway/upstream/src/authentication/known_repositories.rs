@@ -1,8 +1,8 @@
 //! At startup, finds one working repository for each upstream that has a password.
 //!
-//! Some registries check passwords only in requests for a repository. Without a repository that is known to work, the
-//! refusal of a nonexistent name would look like a wrong password, and would suspend the sign-ins with that account for
-//! all clients.
+//! Some registries refuse a nonexistent repository in the same way as a wrong password. To tell the two apart, the
+//! gateway tries the password on a repository that is known to work. Otherwise one mistyped image name would look like
+//! a wrong password, and would pause sign-ins to that upstream for all clients.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

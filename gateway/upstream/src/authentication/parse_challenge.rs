@@ -33,12 +33,12 @@ impl Challenge {
         matches!(self, Self::Bearer { error: Some(error), .. } if error == "invalid_token")
     }
 
-    /// The scopes to request for `repository`: `pull`, and whatever else the challenge asks for, except for actions
-    /// that write. For example, ACR asks for `metadata_read`, and ECR Public for `aws`.
+    /// Builds the token scope for `repository`: `pull`, plus any read-only access that the challenge asks for. For
+    /// example, ACR asks for `metadata_read`, and ECR Public for `aws`.
     ///
-    /// A registry behind a proxy or a redirect may know the repository by another name. If the challenge names the
-    /// repository with an additional prefix, that name is used. Other repositories that the challenge names are
-    /// included only if `with_others` is set. They are not always real: GHCR names a placeholder.
+    /// Behind a proxy or a redirect, the challenge may name the repository with a prefix, such as `mirror/app` for
+    /// `app`. That name is then used. Unrelated repositories in the challenge are included only if `with_others` is
+    /// set, because they may be placeholders, as at GHCR.
     pub(super) fn scope_for(&self, repository: &str, with_others: bool) -> String {
         let asked = if let Self::Bearer { scope: Some(scope), .. } = self { scope.as_str() } else { "" };
         let named = asked.split_whitespace().filter_map(|scope| scope.strip_prefix("repository:")?.rsplit_once(':'));
@@ -64,8 +64,8 @@ pub(crate) struct SentChallenge {
     pub(crate) server: ReferredBy,
     /// Whether the challenge came from the upstream's own origin. The upstream's credentials are used only then.
     pub(crate) is_own: bool,
-    /// Whether the challenge came from `/v2/` and not from the repository. Such a registry hides private repositories:
-    /// it answers invalid credentials as if the repository did not exist.
+    /// Whether the registry sent no challenge for the repository, so that this one had to be fetched from `/v2/`. Such
+    /// a registry hides its private repositories, and may answer a wrong password with "not found".
     pub(super) is_hidden: bool,
     /// Whether the challenge was received for another repository of the upstream, and is reused for this one.
     pub(crate) is_borrowed: bool,
@@ -155,9 +155,9 @@ impl<'a> Scanner<'a> {
         (!token.is_empty()).then_some(token)
     }
 
-    /// Reads a parameter's value: a quoted string, or else all text up to a comma or space, because real registries
-    /// send unquoted URLs with `?` and `=`. The value may be empty: Base64 data that ends in `=`, as in
-    /// `Negotiate abc=`, looks like a parameter without a value.
+    /// Reads a parameter's value: a quoted string, or else all text up to a comma or space. That is more lenient than
+    /// the RFC, because registries send unquoted URLs. An empty value is accepted, so that Base64 padding, as in
+    /// `Negotiate abc=`, is no parse error.
     fn value(&mut self) -> Option<String> {
         if !self.take('"') {
             let end = self.rest.find(|c: char| c == ',' || c.is_ascii_whitespace()).unwrap_or(self.rest.len());

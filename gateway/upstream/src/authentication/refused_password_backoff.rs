@@ -42,7 +42,8 @@ use crate::requests::deadline::Deadline;
 /// The first pause after a refused sign-in. Docker Hub locks an account after about ten failed sign-ins.
 const PASSWORD_PAUSE: Duration = Duration::from_mins(1);
 const PASSWORD_PAUSE_MAX: Duration = Duration::from_mins(15);
-/// How many sign-ins may run at once with credentials that have worked before, but not within the last `QUIET`.
+/// The limit on concurrent sign-ins when the last successful one was longer ago than `QUIET`. It is low, because the
+/// password may have been changed since.
 const CONCURRENT_AFTER_QUIET: usize = 4;
 /// Most sign-ins that may run at once with the same credentials. The limit rises to this value while the upstream keeps
 /// accepting them.
@@ -50,8 +51,8 @@ const CONCURRENT_MAX: usize = 32;
 /// If the upstream has not accepted the password for this long, the gateway assumes that it may have been changed
 /// there.
 const QUIET: Duration = Duration::from_secs(10);
-/// How long a refused sign-in is reported if no other sign-in follows. The report must expire: once credentials are
-/// replaced, no successful sign-in with them can clear it.
+/// How long a refused sign-in stays in status reports. Normally a successful sign-in clears it earlier. That never
+/// happens for credentials that have been replaced, so the entry has to expire.
 const REFUSAL_SHOWN_FOR: Duration = Duration::from_hours(7 * 24);
 
 /// The upstream id in a connection test with settings that are not saved. No stored upstream has this id.
@@ -110,7 +111,8 @@ struct CredentialState {
     /// are rotated while the account stays the same.
     password: Option<HeaderValue>,
     renewed_at: Option<Monotonic>,
-    /// When an upstream with these credentials was last saved.
+    /// When a user last saved the settings of an upstream that has these credentials. Saving them ends a pause of the
+    /// sign-ins.
     saved_at: Timestamp,
 }
 
@@ -228,9 +230,9 @@ impl CredentialGuard {
         }
     }
 
-    /// The repositories that have recently delivered content with these credentials. Some registries check a password
-    /// only in requests for a repository, so these are used to test it. Without that test, the refusal of a nonexistent
-    /// name would look like a wrong password. Two are kept, because the latest may be the one that was just refused.
+    /// The last two repositories that were pulled successfully with these credentials. When a registry refuses a
+    /// request, a retry with one of them shows whether the password is wrong or only the requested name. Two are kept,
+    /// because the refused request may have been for one of them.
     pub(super) fn known_repositories(&self, account: &UpstreamAccount) -> impl Iterator<Item = RepositoryName> + use<> {
         let repositories =
             self.attempts.get(&account.source).map(|attempts| attempts.state.lock().repositories.clone());
@@ -273,8 +275,8 @@ impl CredentialGuard {
         })
     }
 
-    /// Handles another gateway's report that an upstream has accepted a password. If the upstream refused that password
-    /// here before that time, this gateway's pause of sign-ins ends.
+    /// Handles another gateway's report of a successful sign-in. If this gateway has paused sign-ins with the same
+    /// credentials, and the success is more recent than its own refusal, the pause ends.
     pub(crate) fn apply(&self, status: &SourceStatus, requested_at: Monotonic) {
         let Some((age, attempts)) = status.signed_in.zip(self.attempts.get(&status.source)) else { return };
         let mut state = attempts.state.lock();
@@ -313,14 +315,16 @@ impl CredentialGuard {
             // Sign-ins are already paused, because a concurrent one was refused first. The pause is not lengthened.
             Some(refusal) if refusal.is_valid(now) => return,
             Some(refusal) => (refusal.validity * 2).clamp(PASSWORD_PAUSE, PASSWORD_PAUSE_MAX),
-            // The password has just been renewed, and the refused request may still have used the old one.
+            // The pause is short if the password has just been renewed, because the refused request may have used the
+            // old one.
             None if state.renewed_at.is_some_and(|at| now.since(at) < QUIET) => Duration::from_secs(1),
             None => PASSWORD_PAUSE,
         };
         let UpstreamAccount { upstream, group, name, label, .. } = account.clone();
         let refused = RefusedCredentials { upstream, group, name, label, status };
-        // Several upstreams may share these credentials. The "credentials refused" gauge stays set only for the
-        // upstream that was refused last, because `end_pause` clears only that upstream's gauge.
+        // Clear the "credentials refused" gauge of the upstream that was refused before. It may be another upstream
+        // with the same credentials. Its gauge would stay set for ever, because `end_pause` clears only that of the
+        // latest refusal.
         if let Some(earlier) = state.refusal.replace(Timed { answer: refused.clone(), at: now, validity: pause }) {
             self.metrics.credentials_refused(earlier.answer.upstream, false);
         }

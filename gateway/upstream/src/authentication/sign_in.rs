@@ -49,9 +49,9 @@ impl SignIn<'_> {
         format!("repository:{}:pull", self.repository)
     }
 
-    /// Answers the repository's last `WWW-Authenticate` challenge in advance, which saves the round trip for a 401. If
-    /// the upstream has no credentials, the challenge of another repository may be used. Otherwise it may not, because
-    /// a password is sent only where it was asked for.
+    /// Obtains an `Authorization` header from the repository's remembered `WWW-Authenticate` challenge, which saves the
+    /// round trip for a 401. An anonymous upstream may also reuse the challenge of another of its repositories. An
+    /// upstream with credentials never does, so that a password is sent only where it was asked for.
     pub(crate) async fn by_last_challenge(&self) -> Result<Option<Authorization>, UpstreamFault> {
         let of_another = || {
             let last = self.client.anonymous_challenges.get(&self.source_key())?;
@@ -60,9 +60,8 @@ impl SignIn<'_> {
         let Some(challenge) = self.client.challenges.get(&self.key()).or_else(of_another) else { return Ok(None) };
         match self.by_challenge(&challenge, None).await {
             Ok(UpstreamAnswer::Here(authorization)) => Ok(Some(authorization)),
-            // No token was obtained for the remembered challenge. The token endpoint may have moved, or the whole
-            // registry may be blocked. The request is sent without a token, and the registry's response shows which is
-            // the case.
+            // The remembered challenge yielded no token, perhaps because the token endpoint has moved. The request is
+            // sent without a token, so that the registry answers with a current challenge or with an error of its own.
             Ok(UpstreamAnswer::NotHere(_))
             | Err(UpstreamFault::Status { .. } | UpstreamFault::BadAnswer(_) | UpstreamFault::Connection(_)) => {
                 Ok(None)
@@ -123,16 +122,17 @@ impl SignIn<'_> {
         sign_ins: usize,
     ) -> Result<Option<SentChallenge>, UpstreamFault> {
         let is_outdated = sent.is_some_and(|token| self.is_outdated(token, response.status));
-        // A challenge may name other repositories too. They are added to the token's scope only if the challenge came
-        // from a redirect target, or if a newly fetched token for this repository alone was refused.
+        // A challenge may ask for access to other repositories than the requested one. That access is requested only if
+        // the challenge came from a redirect target, or if a new token without it has just been refused.
         let with_others = !is_own || sent.is_some_and(|sent| sent.cached_at.is_none());
         let scope = |challenge: &Challenge| challenge.scope_for(self.repository.as_str(), with_others);
         let asks_for_more = |new: &Challenge| sent.is_some_and(|sent| sent.answers.scope != scope(new));
         Ok(match response.challenge.clone().filter(|_| response.status == StatusCode::UNAUTHORIZED) {
             _ if sign_ins > 1 => None,
             Some(Challenge::Basic) if sent.is_some_and(Authorization::is_password) => None,
-            // The challenge is answered if it is the first one, if the token was outdated, or if it asks for another
-            // scope. It is also answered if a new token is called invalid: that token was revoked in the meantime.
+            // The first challenge is always answered. A second one is answered only if another token could help: the
+            // last token was an outdated one from the cache, has been revoked (`invalid_token`), or has a different
+            // scope than the challenge asks for.
             Some(challenge)
                 if sign_ins == 0 || is_outdated || challenge.is_invalid_token() || asks_for_more(&challenge) =>
             {
@@ -182,8 +182,8 @@ impl SignIn<'_> {
                 guard.check_password(&account, Box::pin(self.without_repository(sent, response.status))).await?;
             }
             Some(_) => guard.record(&account, &miss),
-            // A proxy may have sent the error, so a request for `/v2/` must confirm that the registry is up. A 401 with
-            // a challenge is enough, because a token for a repository need not be valid for `/v2/`.
+            // The error may have come from a proxy, so `/v2/` is requested to confirm that the registry itself is up. A
+            // 401 with a challenge also confirms that.
             None if is_unproven => {
                 ping(self.client, self.view, sent, self.deadline).await?;
             }

@@ -1,15 +1,14 @@
 //! The remaining rate limit and the circuit breakers of each account at an upstream registry.
 //!
-//! A source is a registry together with the identity that the gateway uses there, because registries count by identity.
-//! Each group has its own state for a source: many registries count by repository or project, and a limit that one
-//! group reached must not stop another. Each source has two breakers, one for blobs and one for everything else. A
-//! broken blob store behind redirects then blocks no manifests, and a limit on manifests blocks no downloads. If the
-//! registry itself is down, each breaker detects it separately.
+//! A *source* is a registry together with the account that the gateway uses there. Each group (tenant) has its own
+//! state for a source, so that a rate limit reached by one group does not stop another. Each source has one breaker for
+//! blobs and one for everything else. A broken blob store thus does not block manifests, and a rate limit on manifests
+//! does not block blobs.
 //!
-//! Once a second, gateways exchange what sources reported (`CircuitBreakers::report`, `CircuitBreakers::apply`). A
-//! received report has the same effect as a response to this gateway, with two differences. It is not passed on,
-//! because reports would circulate and never expire. It is ignored if the registry limits by IP address, and the two
-//! gateways have different ones.
+//! Once a second, gateways exchange the rate limits and waits that they have received from upstreams
+//! (`CircuitBreakers::report`, `CircuitBreakers::apply`). A gateway applies such a report like a response of its own.
+//! It does not forward the report, which would otherwise circulate for ever. It ignores the report if the registry
+//! limits by IP address and the reporting gateway has another address.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -281,9 +280,9 @@ impl CircuitBreakers {
         statuses.filter(SourceStatus::is_news).take(REPORTED_SOURCES_MAX).collect()
     }
 
-    /// Adopts the rate limits, waits and recoveries that other gateways report. The times in a report are relative, and
-    /// are counted from `requested_at`, when this gateway asked for it. So no report looks newer than it is, and this
-    /// gateway's own report changes nothing when it comes back.
+    /// Adopts the rate limits, waits and recoveries that other gateways report. A report gives each event's age, which
+    /// is subtracted from `requested_at`, the time at which this gateway asked for the reports. Using that time instead
+    /// of `now` ensures that no event looks newer than it is.
     pub(crate) fn apply(&self, statuses: &[SourceStatus], requested_at: Monotonic, now: Monotonic) {
         for status in statuses {
             let reading = status.rate.as_ref();

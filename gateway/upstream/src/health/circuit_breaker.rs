@@ -85,8 +85,8 @@ pub enum Attempt {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PauseScope {
     All,
-    /// The breaker refuses only requests for content whose trial request (probe) has failed. A request for other
-    /// content may become the next probe at once.
+    /// The breaker refuses only the manifests and blobs that have already failed as its trial request (probe). A
+    /// request for any other content may be sent at once, as the next probe.
     FailedProbes,
 }
 
@@ -256,8 +256,8 @@ impl CircuitBreaker {
                 pause.validity = pause.validity.max(delayed_until.since(pause.at));
                 *scope = PauseScope::All;
             }
-            // The reported wait was already applied, and a successful response has closed the breaker since. A margin
-            // is allowed, because the reported end of a wait is only accurate to about a second.
+            // This is a repeated report of a wait that the breaker has already applied, and the upstream has recovered
+            // since. The comparison allows a margin, because reported times are only accurate to about a second.
             BreakerState::Closed { .. } if until <= self.applied_until.after(BREAKER_PROBE_WAIT) => return,
             BreakerState::Closed { .. } => {
                 let answer = UpstreamFault::of_status(status, None);

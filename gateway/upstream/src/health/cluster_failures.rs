@@ -30,9 +30,11 @@ pub struct ClusterFailures {
 pub struct FailingSources(Vec<SourceStatus>);
 
 impl FailingSources {
-    /// The most relevant failure of an upstream, among the requests of the groups that `includes` accepts. Refused
-    /// credentials are reported only if they are those of the upstream's own group. Otherwise a group could guess
-    /// another group's password by storing each guess and checking for a failure.
+    /// The most relevant failure of an upstream. `includes` selects the groups whose failed requests are considered.
+    ///
+    /// Refused credentials count only if the upstream's own group got the refusal. Upstreams with the same URL and
+    /// credentials share their failures, so a group could otherwise verify a guess of another group's password by
+    /// watching for that group's failure.
     pub fn of(&self, upstream: &Upstream, includes: impl Fn(GroupId) -> bool) -> Option<SourceFailure> {
         let source = upstream.source();
         let of_source = self.0.iter().filter(|status| status.source == source);

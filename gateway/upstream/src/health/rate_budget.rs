@@ -84,9 +84,11 @@ impl RateLimitStatus {
         self.is_valid(now).then(|| RateReading { limit, remaining, window: self.validity, age: now.since(self.at) })
     }
 
-    /// Whether this reading of a rate limit is newer than `other` and replaces it. Of two readings with the same time,
-    /// every gateway takes the one with fewer requests left. While no requests are left, the first reading that said so
-    /// is kept. Otherwise each later reading would move the end of the window, and tags would never be revalidated.
+    /// Whether this reading of a rate limit replaces `other`. The newer reading wins, and in a tie the one with fewer
+    /// requests left.
+    ///
+    /// If both say that no requests are left, `other` is kept for up to two time windows. Cached tags stay fresh until
+    /// the window ends, so they would never be revalidated if each new reading restarted it.
     pub fn supersedes(&self, other: &Self) -> bool {
         if self.answer.remaining == 0 && other.answer.remaining == 0 && self.at < other.at.after(other.validity * 2) {
             return false;

@@ -15,9 +15,9 @@ use roadstead_storage::read_ahead::{ByteStream, speed};
 
 /// No further range request starts while a host has this many connections.
 const CONNECTIONS_MAX: usize = 16;
-/// A multiplier for the number of parallel connections. If the host's best total speed was three times that of one
-/// connection, a multiplier of 2 gives six connections. The extra ones cover the time that connections spend waiting
-/// for a response, and show whether the host can deliver more.
+/// The gateway opens this many times the connections that the measured speeds call for. For example, a host that has
+/// delivered three times the speed of one connection gets six. The extra connections make up for idle time between
+/// requests, and show whether the host can deliver more.
 const CONNECTIONS_PER_FILLED: f64 = 2.0;
 /// After a measurement has shown that parallel connections speed up downloads from a host, the result is trusted for
 /// this long.
@@ -110,9 +110,9 @@ impl Host {
         Some(SpeedUp { host: Arc::clone(self), withdrawal: state.withdrawal.clone() })
     }
 
-    /// Handles a request that the host has refused because it is busy. Closes all optional connections (parallel
-    /// ranges, prefetches), and allows a third fewer of them for `remembered_for`. Returns whether they may have caused
-    /// the refusal, so that the request is worth repeating.
+    /// Reduces the load on a host that has answered 429 or 503. Closes all optional connections (parallel ranges,
+    /// prefetches), and limits them to two thirds of their previous number for the duration `remembered_for`. Returns
+    /// `true` if those connections may have caused the refusal, in which case the refused request is worth repeating.
     pub fn give_way(&self, remembered_for: Duration) -> bool {
         let mut state = self.state.lock();
         if is_recent(state.gave_way_at) {
@@ -158,9 +158,9 @@ impl Host {
         (state.useful(), state.useful().saturating_sub(state.plain + state.speed_ups).min(state.room()))
     }
 
-    /// Whether parallel ranges would speed up a download that has the speeds `now`. They would if the host has
-    /// delivered clearly more in total before. Returns `None` if only a test with extra connections can tell: there is
-    /// no recent measurement, or this connection is much faster than the measured one.
+    /// Whether parallel ranges would speed up a download, given its current speeds `now`. They would if the host's
+    /// total speed is clearly below its best measured one. Returns `None` if a new measurement is needed: the last one
+    /// has expired, or was taken on a much slower connection.
     pub(super) fn gains(&self, now: Speeds) -> Option<bool> {
         let best = unexpired(self.state.lock().gain).filter(|best| now.own <= 2.0 * best.own)?;
         Some(now.host <= 0.8 * best.host)

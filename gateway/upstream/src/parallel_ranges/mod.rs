@@ -1,12 +1,11 @@
 //! Reads a large object from a slow server by parallel range requests, and returns the bytes in order.
 //!
-//! That helps if the server limits each connection, or if packets are lost. On a full link it only causes losses. So
-//! [`ParallelRanges::split`] leaves a body on its connection until that has stopped speeding up (`plateau`), and
-//! continues it in ranges only if its [`Host`] can deliver more: a `probe` has shown that, or the host was faster
-//! earlier in the download.
+//! Parallel requests help if the server limits the speed of each connection, or if packets are lost. On a saturated
+//! link they only add congestion. So [`ParallelRanges::split`] first reads on a single connection, until its speed
+//! stops growing (module `plateau`). It then switches to ranges only if the [`Host`] can deliver more. The evidence for
+//! that is a speed test (module `probe`), or a higher speed earlier in the download.
 //!
-//! `roadstead_storage::read_ahead` runs the ranges of one reader. The in-memory cache also uses it to load chunks from
-//! a bucket.
+//! The range requests themselves are run by `roadstead_storage::read_ahead`.
 
 mod connections_per_host;
 mod plateau;

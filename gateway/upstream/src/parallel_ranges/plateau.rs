@@ -1,8 +1,10 @@
-//! Finds out when a connection has stopped speeding up, as BBR does: after some measurement rounds in which its speed
-//! grew by less than a quarter (draft-ietf-ccwg-bbr, "Exiting Acceleration Based on Bandwidth Plateau").
+//! Detects when a connection has stopped speeding up. As in BBR, the speed is measured in rounds, and has stopped
+//! growing after several rounds with less than 25 % growth (draft-ietf-ccwg-bbr, "Exiting Acceleration Based on
+//! Bandwidth Plateau").
 //!
-//! The round-trip time is unknown. But slow start takes four round trips for the first 256 KiB, so a measurement round
-//! spans at least one round trip if it has that many bytes and lasts a quarter of the connection's age.
+//! A round should last at least one round trip, but the round-trip time is unknown. TCP slow start needs four round
+//! trips for the first 256 KiB, so from then on a quarter of the connection's age is at least one round trip. A round
+//! therefore lasts that long (between 50 ms and 1 s), or longer until it covers at least 256 KiB.
 
 use std::time::Duration;
 
@@ -16,12 +18,11 @@ const LONGEST_ROUND: Duration = Duration::from_secs(1);
 const GROWTH: f64 = 1.25;
 const ROUNDS_WITHOUT_GROWTH: u32 = 2;
 /// A connection counts as still speeding up if its speed grows by more than this factor in one measurement interval.
-/// The factor is small, because TCP gains only a percent or two in each interval after competing connections have
-/// ended.
+/// The factor is small so that slow growth is detected: when bandwidth becomes free, TCP speeds up by only 1 to 2 % per
+/// interval.
 const SLOW_GROWTH: f64 = 1.005;
 
-/// The measurements of a connection that has reached its top speed, and delivers bytes more slowly than they could be
-/// consumed.
+/// The measurements of a connection whose speed has stopped growing, although its reader could consume more.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Plateau {
     pub(super) speeds: Speeds,

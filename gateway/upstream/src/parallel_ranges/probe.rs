@@ -1,8 +1,9 @@
 //! Tests whether a host delivers more in total if more connections are opened.
 //!
-//! A probe requests the last bytes of an object in parallel to its download, and discards them. If the link is full,
-//! the other connections lose what the probe gets, and the total stays the same. This test wastes only the probe's few
-//! bytes. Switching to ranges without it would close the first response, and waste all the bytes in flight.
+//! A test (probe) runs alongside a download. It requests the object's last bytes on extra connections, and discards
+//! them. If the link is saturated, the download slows down by as much as the probe receives, so the total speed stays
+//! the same. A probe is cheaper than just trying parallel ranges, because a switch to ranges closes the download's
+//! response and wastes all its bytes in flight.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,8 +19,8 @@ use roadstead_storage::read_ahead::{RangeSource, speed};
 /// A download may send extra range requests to test whether more connections are faster. Together they may read at most
 /// the download's size divided by this number.
 const PART_OF_A_DOWNLOAD: u64 = 60;
-/// Switching a download to parallel ranges wastes some bytes. If the switch would save this much time, it is tried even
-/// if the waste exceeds the download's byte budget for speed tests.
+/// A download may waste only a limited number of bytes on speed tests and on switching to parallel ranges. A switch may
+/// exceed that limit if it is expected to save more than this time.
 const LARGE_SAVING: Duration = Duration::from_secs(3);
 /// The threshold for a successful speed test. Each extra connection must add at least this fraction of the original
 /// connection's speed to the host's total speed.
@@ -31,8 +32,8 @@ pub(super) struct Probes {
     end: u64,
     /// The fewest bytes that a test connection must read for its speed to be measured.
     smallest: u64,
-    /// How many more bytes the speed tests of this download may read. The bytes are discarded, so the host sends them
-    /// twice.
+    /// How many more bytes the speed tests of this download may read. The number is limited because those bytes are
+    /// discarded, and have to be downloaded again later.
     budget: u64,
     /// The task of the running speed test (probe), and the speeds that were measured before it started.
     pub(super) running: Option<(AbortOnDropHandle<Option<()>>, Plateau)>,
@@ -44,9 +45,9 @@ impl Probes {
         Self { end: download.end, smallest, budget, running: None }
     }
 
-    /// Starts a probe, which tests whether more connections are faster. It starts only if the host allows more
-    /// connections, and if enough bytes may still be spent for a meaningful measurement. `rest` is the number of bytes
-    /// that the download still has to read.
+    /// Starts a probe, which tests whether more connections are faster. Does nothing if the host allows no more
+    /// connections, or if the download's byte budget for probes is too small for a meaningful measurement. `rest` is
+    /// the number of bytes that the download still has to read.
     pub(super) fn start<E: Send + 'static>(
         &mut self,
         host: &Arc<Host>,
@@ -56,21 +57,21 @@ impl Probes {
     ) {
         let Plateau { speeds, ramp, host_before } = plateau;
         let wanted = self.smallest.max((speeds.own * ramp.as_secs_f64()) as u64);
-        // A test request for fewer bytes than `least` ends during TCP slow start, and shows nothing. `least` is also
-        // about the number of bytes in flight, which are wasted if the download switches to ranges.
+        // `least` is the smallest useful size of a speed test: a smaller request would end during TCP slow start. It
+        // also serves as an estimate of the bytes in flight, which a switch to parallel ranges would waste.
         let least = self.smallest.max(wanted / 3);
         if let Some(before) = host_before {
-            // The host was faster earlier, so the link has spare capacity. A speed test is skipped, because the next
-            // lost packet would spoil it. Instead, parallel ranges are assumed to help for a short time, in which they
-            // have to prove it.
+            // The host was faster earlier in this download, so the link has spare capacity. No speed test is run,
+            // because packet loss would distort it. Instead, the host is briefly marked as gaining from parallel
+            // ranges, and the ranges themselves show whether that is true.
             let saved_seconds = rest as f64 / speeds.own * (1.0 - speeds.host / before);
             if least <= self.budget || saved_seconds > LARGE_SAVING.as_secs_f64() {
                 host.record_gain(Speeds { host: before.min(2.0 * speeds.host), ..speeds }, 5 * ramp);
             }
             return;
         }
-        // The test opens half as many connections as the host is already serving, so that their effect stands out from
-        // the normal fluctuation of the total speed.
+        // The speed test adds about 50 % to the host's current connections, so that the effect stands out from the
+        // normal fluctuation of the total speed.
         let connections = (speeds.host / speeds.own / 2.0).round().max(1.0) as u64;
         let bytes = wanted.min(self.budget / connections);
         if bytes < least {
@@ -109,8 +110,8 @@ async fn probe<E: Send>(
         }
     }
     let together = host.speed_since(mark);
-    // The measured increase is capped at the speed of the test connections themselves, because the host's other
-    // connections may deliver a burst after a lost packet.
+    // The increase in total speed counts only up to the speed of the test connections. Anything beyond that came from
+    // the host's other connections, for example as a burst after a lost packet.
     let added = (together - before.host).min(speed(received - unmeasured, mark.at));
     if added >= GAIN * connections as f64 * before.own {
         host.record_gain(Speeds { host: together, ..before }, REMEMBERED_FOR);

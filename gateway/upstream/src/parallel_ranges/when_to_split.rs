@@ -32,23 +32,24 @@ const LARGEST_RANGE: u64 = 8;
 /// A download is not split into ranges if fewer units than this are left to read. A unit is the smallest range,
 /// normally 1 MiB.
 const SHORTEST_REST: u64 = 8;
-/// The memory limit for the parallel ranges of all downloads. The next constant is the limit for one host. Both count
-/// in units of the smallest range, normally 1 MiB.
+/// The memory limits for parallel ranges: for the whole process, and for the downloads from one host. The unit is the
+/// size of the smallest range, normally 1 MiB.
 const RANGES_OF_THE_PROCESS: u64 = 128;
 const RANGES_OF_A_HOST: u64 = 64;
 
-/// Switching to ranges wastes the bytes in flight, and new connections need time to speed up. So a download switches
-/// only if its remaining time is long: either this many times the ramp-up time of its first connection, or
-/// [`LONG_WAIT`].
+/// A download switches to parallel ranges only if its remaining time exceeds this multiple of the time that its
+/// connection took to reach full speed, or exceeds [`LONG_WAIT`]. A shorter download would gain nothing, because new
+/// connections need time to speed up too.
 const RAMPS_OF_THE_REST: u32 = 15;
 const LONG_WAIT: Duration = Duration::from_secs(4);
-/// No ranges are used if the clients of a download together already get this many units (MiB) a second. The gateway is
-/// then the bottleneck, and not the server that it downloads from.
+/// A download is not split into ranges if it already sends its clients more than this many MiB per second in total. At
+/// that rate the gateway is the bottleneck, and not the upstream.
 const SENT_UNITS_MAX: f64 = 1024.0;
-/// Most attempts to read one range. The additional request for a range that lags is not counted.
+/// Maximum number of attempts to read one range. A duplicate request that is sent to overtake a slow one does not count
+/// as an attempt.
 const ATTEMPTS: usize = 3;
-/// A range request that fails after this long without data counts as a timeout, and is not repeated. A client would
-/// give up before several attempts had timed out.
+/// If a range request fails and has delivered no data for this long, the failure is treated as a timeout. Such a
+/// request is not retried, because the client would give up before several timeouts had passed.
 const SILENCE: Duration = Duration::from_secs(2);
 /// Small chunks from the network are copied into one buffer of up to this size, because each chunk would otherwise keep
 /// a whole network buffer in memory.
@@ -179,8 +180,8 @@ impl<E: Send + 'static> SplitBody<E> {
     /// decides whether to test more connections or to switch to parallel ranges.
     fn advance(&mut self, piece: &Bytes, asked_at: Instant) {
         self.rest.start += piece.len() as u64;
-        // The ranges are given up if the single connection has overtaken all of them. The server then takes so long to
-        // answer that ranges only make the download slower.
+        // Parallel ranges are abandoned if the original connection has already read past the end of all of them. That
+        // happens if the server is so slow to answer new requests that ranges cannot help.
         self.has_failed |= self.ranges.take_if(|ranges| ranges.ahead.end() <= Some(self.rest.start)).is_some();
         let Some(single) = self.single.as_mut().filter(|_| self.ranges.is_none() && !self.has_failed) else { return };
         let plateau = match self.probes.running.take_if(|(task, _)| task.is_finished()) {
@@ -210,9 +211,9 @@ impl<E: Send + 'static> SplitBody<E> {
         }
         let (_, free) = self.host.useful_and_free();
         if self.host.gains(plateau.speeds) == Some(true) && free > 1 {
-            // The first range starts some way ahead, because the original connection keeps delivering while the new one
-            // speeds up. The range's offset is a multiple of `unit`, because objects in a bucket are read in whole
-            // blocks.
+            // The first range starts ahead of the current position, because the original connection keeps delivering
+            // while the new one speeds up. The offset is aligned to `unit`, because a bucket's objects are read in
+            // whole blocks.
             let lead = bytes_in(plateau.ramp).clamp(self.unit, LARGEST_RANGE * self.unit / 2);
             let at = (self.rest.start + lead).next_multiple_of(self.unit);
             let largest = bytes_in(2 * plateau.ramp);
@@ -256,9 +257,9 @@ impl<E: Send + 'static> SplitBody<E> {
             if !is_wanted || start >= self.rest.end {
                 break;
             }
-            // The running ranges share half of the memory budget for this host, and the other half is left for finished
-            // ranges that wait for the reader. Near the end of the object, ranges get smaller, so that they finish
-            // together.
+            // Choose the size of the next range. The running ranges together may use half of this host's memory budget;
+            // the other half holds finished ranges until they are consumed. Near the end of the object, the remaining
+            // bytes are divided evenly, so that all ranges finish together.
             let share = (RANGES_OF_A_HOST * self.unit / 2).min(self.rest.end - start) / useful as u64;
             let bytes = (share.min(*largest) / self.unit).clamp(1, LARGEST_RANGE) * self.unit;
             let memory: Option<Vec<_>> = self.memory.iter().map(|budget| budget.try_take(bytes)).collect();
@@ -277,9 +278,9 @@ impl<E: Send + 'static> SplitBody<E> {
     }
 }
 
-/// Reads a range, and sends its bytes to `pieces`. After a failure the range just ends early: the caller then requests
-/// the whole rest, and reports the error of that request. Only a timeout is sent to `pieces`, because another request
-/// could make the client wait for a second timeout.
+/// Reads a range, and sends its bytes to `pieces`. If the range fails, it normally ends early without an error, and the
+/// caller falls back to one request for the rest of the object. A timeout is sent to `pieces` as an error instead,
+/// because the fallback could make the client wait through a second timeout.
 async fn read_range<E: Send>(
     host: &Host,
     source: Arc<dyn RangeSource<E>>,

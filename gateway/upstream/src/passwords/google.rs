@@ -1,6 +1,6 @@
-//! Obtains access tokens for Google Artifact Registry. The token of the machine or pod comes from the metadata server,
-//! and that of another service account from `generateAccessToken`. If a service account key is stored, the crate
-//! `object_store` signs a token with it.
+//! Obtains access tokens for Google Artifact Registry. If a service account key is stored, the crate `object_store`
+//! signs a token with it. Otherwise the token of the machine or pod is fetched from Google's metadata server. To act as
+//! another service account, that token is then exchanged by `generateAccessToken`.
 
 use std::time::{Duration, UNIX_EPOCH};
 

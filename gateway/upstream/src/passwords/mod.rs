@@ -83,8 +83,8 @@ pub struct Passwords {
 }
 
 impl Passwords {
-    /// `exchange` must be allowed to reach any address, because the metadata services of clouds have link-local
-    /// addresses. That is safe, because none of the URLs that it is given comes from a client's request.
+    /// The HTTP client `exchange` must not block private addresses, because the metadata services of clouds have
+    /// link-local ones. That is safe, because `exchange` never gets a URL from a client's request.
     pub fn new(
         exchange: Arc<dyn HttpExchange>,
         clock: Arc<dyn Clock>,
@@ -142,8 +142,8 @@ impl Passwords {
                         let failure = (view.upstream.group, view.source.clone(), now, UpstreamFault::NotRenewed(cause));
                         failing.insert(view.upstream.id, failure);
                     }
-                    // Password files are exempt from the limit on renewals: they are read in every pass of this loop,
-                    // and only admins can configure them.
+                    // The per-group limit on renewals does not apply to password files. They have to be read in every
+                    // pass of this loop, and only admins can configure them.
                     let is_file = view.upstream.settings.auth.method == AuthMethod::File;
                     let started = started.entry(view.upstream.group).or_default();
                     if renew_at <= now
@@ -212,7 +212,8 @@ impl Passwords {
                 Ok((Login { username: account.clone(), password }, Duration::MAX))
             }
             (Some(AuthMethod::Aws), keys) => aws::login(&self.cloud, host, keys, role).await,
-            // The registries of Google and Azure accept the stored keys directly as a password.
+            // Unless a role has to be assumed, no token exchange is needed: the registries of Google and Azure accept
+            // the stored keys as a password.
             (Some(_), Some(keys)) if role.is_none() => Ok((keys, Duration::MAX)),
             (Some(AuthMethod::Google), keys) => google::login(&self.cloud, keys, role).await,
             (Some(AuthMethod::Azure), None) => azure::login(&self.cloud, host, role).await,
@@ -237,7 +238,7 @@ impl Passwords {
         }
         let text = tokio::fs::read_to_string(path).await?;
         match text.trim_end_matches(['\r', '\n']) {
-            // This also refuses the files of /proc, which report a size of zero.
+            // The length check also rejects files in `/proc`, because they report a size of zero.
             _ if text.len() as u64 != file.len() => refused("it has changed while it was read"),
             "" => refused("it is empty"),
             text if (self.is_own_secret)(text) => refused("it holds a secret of Roadstead itself"),

@@ -91,8 +91,8 @@ impl RangeSource<ExchangeError> for BlobRanges {
             match response.status {
                 StatusCode::TOO_MANY_REQUESTS if self.is_at_registry() => {
                     self.host().give_way(LIMIT_REMEMBERED_FOR);
-                    // With `Retry-After`, the registry limits the rate of requests and not the number of connections.
-                    // Even a few ranges would reach that limit again.
+                    // `Retry-After` indicates a limit on the rate of requests, and not on connections. Fewer parallel
+                    // ranges would still hit that limit, so they are turned off entirely.
                     if response.headers.contains_key(RETRY_AFTER) {
                         client.avoid_ranges(view, LIMIT_REMEMBERED_FOR);
                     }

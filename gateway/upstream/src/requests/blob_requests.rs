@@ -1,9 +1,9 @@
 //! Requests for blobs of an upstream.
 //!
-//! If a blob is already in the cache, a probe asks whether a given repository of the upstream has it too. A redirect
-//! proves nothing, because registries redirect for any digest. The proof is a 200 response from the registry itself, or
-//! one byte from the target of its redirect, with the right size if that is known yet. A probe only saves work: without
-//! the proof, the blob is downloaded again.
+//! A blob may already be cached for another repository. A *probe* then checks that the requested repository has it too,
+//! which saves a download. A redirect alone is no proof, because registries redirect for any digest. The probe needs a
+//! 200 from the registry itself, or one byte from the redirect's target. If the blob's size is known, the response must
+//! also state that size. Without such proof, the blob is downloaded again.
 
 use std::time::Duration;
 
@@ -145,7 +145,8 @@ pub async fn probe(
     let mut first_byte = UpstreamRequest::for_blob(RequestKind::BlobProbe, repository, digest, &half);
     first_byte.headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
     let size = |response: HttpResponse| match response.status {
-        // A server that ignores the range may be sending anything. Only the expected size shows that it is the blob.
+        // The server has ignored the range, so the response may be something else, such as a login page. It counts as
+        // the blob only if its length is the expected size.
         StatusCode::OK => expected.and(content_length(&response.headers)),
         _ => header(&response.headers, &CONTENT_RANGE).and_then(whole_size),
     };

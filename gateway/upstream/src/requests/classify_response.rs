@@ -62,8 +62,8 @@ impl StatusResponse {
         }
         let content_type = header(&headers, &CONTENT_TYPE).unwrap_or_default();
         let mut body = ErrorBody::of(&bytes.unwrap_or_default(), content_type);
-        // The error text is shown to clients and logged, so it is dropped entirely if it repeats the credentials.
-        // Masking only the secret is not safe: the position of the mask in a known sentence could reveal it.
+        // The error text is logged and shown to clients, so it is dropped if it quotes the credentials. Masking them
+        // would not be safe: if the password is a word of a well-known message, the masked spot gives it away.
         let has_secret = |text: &str| sent.is_some_and(|sent| repeats_credentials(text, sent));
         if body.codes.first().is_some_and(|code| has_secret(code)) {
             body.codes.clear();
@@ -81,8 +81,8 @@ impl StatusResponse {
     /// right. `signed_in` says whether the request used the stored credentials.
     pub(crate) fn of_repository(&self, signed_in: bool) -> Result<UpstreamMiss, UpstreamFault> {
         match (self.status, &self.challenge) {
-            // The rejected token was just fetched. So `invalid_token` is a failure of the upstream, and says nothing
-            // about whether the repository exists.
+            // An outdated token was already replaced before this point, so the registry has rejected a new one. That is
+            // a failure of the upstream, and says nothing about whether the repository exists.
             (_, Some(challenge)) if challenge.is_invalid_token() => Err(self.fault()),
             _ if self.body.is_page => Err(self.fault()),
             _ if self.is_impossible_name() => Ok(UpstreamMiss::NotFound),
@@ -176,9 +176,9 @@ impl StatusResponse {
     }
 }
 
-/// Whether a message contains part of the credentials in an `Authorization` header: of the encoded value, of the
-/// password, or of a user name that is long enough to be a token. Parts are compared, because servers shorten and
-/// escape the values that they quote.
+/// Whether `message` quotes a secret from the `Authorization` header `sent`. The secrets are the header's encoded
+/// value, the password, and a user name that is long enough to be a token. A partial match is enough, because servers
+/// truncate and escape what they quote.
 fn repeats_credentials(message: &str, sent: &HeaderValue) -> bool {
     const COMPARED_BYTES: usize = 16;
     let Some((_, value)) = sent.to_str().ok().and_then(|header| header.split_once(' ')) else { return false };
@@ -201,7 +201,8 @@ pub(super) fn web_page() -> UpstreamFault {
     UpstreamFault::BadAnswer("a web page instead of the response of a registry".to_owned())
 }
 
-/// Whether an anonymous client may get this status although the content exists.
+/// Whether the status may mean that access is denied. This includes 404, because some registries hide private content
+/// from anonymous clients.
 pub(crate) fn is_refusal(status: StatusCode) -> bool {
     matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND)
         || is_policy_denial(status)
@@ -225,8 +226,8 @@ struct ErrorBody {
     codes: Vec<String>,
     message: String,
     is_page: bool,
-    /// Whether the body has the `errors` array of the distribution API. The codes alone prove nothing, because proxies
-    /// use them too.
+    /// Whether the body has the `errors` array of the distribution API, which shows that a registry sent it. An error
+    /// code outside that array may also come from a proxy.
     is_of_api: bool,
 }
 

@@ -34,7 +34,7 @@ fn target_of_next(text: &str) -> Option<&str> {
         let mut relation = None;
         loop {
             let (parameter, end, following) = parameter(after);
-            // Of several relations, the first one counts (RFC 8288 §3.3).
+            // If a link has several `rel` parameters, only the first one counts (RFC 8288 §3.3).
             relation = relation.or_else(|| relation_of(parameter));
             after = following;
             if end != Some(';') {

@@ -121,9 +121,9 @@ pub async fn tags(
 /// Fetches the referrers of a manifest as one image index, from the referrers API or else from the fallback tag.
 /// Returns `NotHere` if there are none.
 ///
-/// A firewall's 403 or a web page may only mean that the referrers API is missing. If the upstream has listed referrers
-/// before (`has_listed`) and the fallback tag is missing too, such a response is an error and not `NotHere`, so that
-/// the earlier list is not discarded.
+/// A 401, a 403 or an HTML page from the referrers API normally counts as "API not supported". If the upstream has
+/// listed referrers before (`has_listed`), it is more likely a temporary failure. It is then returned as an error
+/// unless the fallback tag exists, so that the earlier list is kept.
 pub async fn referrers(
     client: &UpstreamClient,
     view: &UpstreamView,

@@ -94,8 +94,9 @@ pub async fn get(
     {
         return Err(damaged(format!("the manifest has digest {digest}, expected {expected}")));
     }
-    // The body is not a manifest. For a tag that is a fault: a sign-in page with status 200 would otherwise be cached
-    // as the image. For a digest, the bytes match it, so the digest belongs to a blob and not to a manifest.
+    // A body that is not a manifest is never accepted. In a request by digest, the digest has matched, so it names a
+    // blob and the result is "not found". In a request by tag, the body may be a sign-in page with status 200, which is
+    // an error.
     if !manifest::is_document(&bytes) {
         return if reference.digest().is_some() {
             Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound))
@@ -103,7 +104,8 @@ pub async fn get(
             Err(UpstreamFault::BadAnswer("the response for a tag is not a manifest".to_owned()))
         };
     }
-    // When asked for the referrers fallback tag (`sha256-<digest>`), GitLab returns the image with that digest itself.
+    // GitLab answers a request for the referrers fallback tag `sha256-<digest>` with the image of that digest, and not
+    // with a list of its referrers. This is treated as "not found".
     if reference.tag().and_then(Tag::subject) == Some(digest) {
         return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound));
     }

@@ -19,8 +19,8 @@ const UPSTREAM_REDIRECTS_MAX: usize = 5;
 /// The address of the next request in a chain of redirects.
 pub(crate) struct RedirectChain {
     pub(crate) url: Url,
-    /// The server whose redirect or challenge led to `url`; `None` for the upstream's own URL. It decides which private
-    /// networks the request may reach.
+    /// The server whose redirect or challenge led to `url`, or `None` if `url` is the upstream's own. Whether the
+    /// request may reach a private network depends on this server's address.
     pub(crate) referred_by: Option<ReferredBy>,
     redirects: usize,
 }
@@ -45,8 +45,9 @@ impl RedirectChain {
         Ok(())
     }
 
-    /// Continues at the target of an upstream's redirect. Behind a proxy the upstream's IP address is unknown, so a
-    /// redirect within the upstream's own origin is exempt from the stricter network policy for redirects.
+    /// Follows a redirect from an upstream. The network policy normally checks a redirect against the IP address of the
+    /// server that sent it. Behind a proxy that address is unknown, so a redirect within the upstream's own origin is
+    /// treated like a direct request to the upstream.
     pub(crate) fn advance_at(&mut self, view: &UpstreamView, redirect: &HttpResponse) -> Result<(), UpstreamFault> {
         self.advance(redirect)?;
         if redirect.remote.is_none() && view.upstream.settings.url.is_origin_of(&self.url) {

@@ -1,4 +1,5 @@
-//! Response bodies: read up to a limit, or reported to the circuit breaker at their end.
+//! Helpers for response bodies. One reads a body up to a size limit. Another tells the circuit breaker whether a body
+//! arrived completely.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -56,8 +57,8 @@ impl Stream for TrackedBody {
 
 impl Drop for TrackedBody {
     fn drop(&mut self) {
-        // If the body is dropped before the deadline, its consumer has lost interest. Only a later drop counts as a
-        // timeout of the upstream.
+        // A body that is dropped after the deadline counts as a timeout of the upstream. An earlier drop only means
+        // that the reader no longer needs the body.
         if self.deadline.remaining().is_zero() {
             self.finish(Err(self.deadline.over()));
         }
@@ -72,7 +73,8 @@ pub(crate) async fn read_body(
     max: u64,
     content: &str,
 ) -> Result<Bytes, UpstreamFault> {
-    // The request asked for no encoding. Compressed bytes would be a different manifest.
+    // A compressed body is refused. The request did not allow compression, and a compressed manifest would have a
+    // different digest.
     if header(&response.headers, &CONTENT_ENCODING).is_some_and(|encoding| !encoding.eq_ignore_ascii_case("identity")) {
         return Err(UpstreamFault::BadAnswer(format!(
             "the {content} is compressed, although the request does not allow that"

@@ -36,13 +36,13 @@ use crate::health::by_source::Circuit;
 use crate::health::circuit_breaker::Attempt;
 use crate::request_kind::{Purpose, RequestKind};
 
-/// Only a few requests may send an upstream's password at once. A blob request stops counting against that limit after
-/// this long without a response, provided that the upstream has just accepted the password.
+/// How long a blob request without a response keeps its slot in the limit on concurrent sign-ins. This short time
+/// applies only if the upstream has just accepted the password, so that it is unlikely to be wrong.
 const ACCEPTED_PASSWORD_WAIT: Duration = Duration::from_millis(250);
 
 type RequestResult = Result<UpstreamAnswer<HttpResponse>, UpstreamFault>;
 
-/// Where a request ended after its redirects, with the credentials that belong to that origin.
+/// The last URL in a request's chain of redirects, and the credentials that were sent to it.
 pub struct FinalHop {
     pub(super) chain: RedirectChain,
     pub(super) authorization: Option<Authorization>,
@@ -137,15 +137,15 @@ impl<'a> UpstreamRequest<'a> {
                 trace::step(|| fault.step(name));
             })?;
             let used_before = self.deadline.used();
-            // The deadline is enforced here, around the whole exchange. A token request does not use this deadline,
-            // because other requests may wait for the same token.
+            // The deadline is enforced here, around the whole exchange including any wait for a token. The token
+            // request itself has a separate time limit, because other requests may share it.
             let mut exchange = pin!(self.deadline.limit(self.exchange(client, view)));
             let (answer, breaker_guard) = tokio::select! {
                 biased;
                 () = self.is_preparing.notified() => {
-                    // The registry is up, but still fetching the blob itself, so the long wait says nothing about the
-                    // upstream's health. If this request is the probe of a half-open breaker, dropping the guard lets
-                    // the next request probe.
+                    // The registry is up, but is slow because it first fetches the blob from its own upstream. That
+                    // says nothing about its health, so the request stops counting for the circuit breaker. If it was
+                    // the trial request of a half-open breaker, another request can now take that role.
                     drop(breaker_guard);
                     (exchange.await, None)
                 }
@@ -173,7 +173,7 @@ impl<'a> UpstreamRequest<'a> {
             }
             match &answer {
                 Ok(UpstreamAnswer::Here(response)) => trace::step(|| steps::answered(name, response.status)),
-                // The caller (`ask_in_order`) adds a "not found" to the pull's trace, because it also handles cached
+                // A "not found" is added to the pull's trace by the caller (`ask_in_order`), which also traces cached
                 // "not found" results.
                 Ok(UpstreamAnswer::NotHere(_)) => {}
                 Err(_) if self.purpose == Purpose::Probe => {}
@@ -260,8 +260,8 @@ impl NextRequest<'_> {
         self.authorization.as_ref().is_some_and(Authorization::is_password)
     }
 
-    /// Whether the registry redirected its last blob request to another origin. The response to this request is then
-    /// probably a small redirect too, and needs no dedicated connection, as a large download would.
+    /// Whether this request will probably be redirected, because the registry redirected its last blob request to
+    /// another origin. A redirect is small, so the request then needs no dedicated download connection.
     fn expects_redirect(&self) -> bool {
         let SignIn { client, view, .. } = self.sign_in;
         let is_elsewhere = |origin| origin != Origin::of(&self.chain.url);
@@ -284,8 +284,8 @@ impl NextRequest<'_> {
         let response = match self.original.preparation.filter(|_| self.is_own()) {
             None => client.send(view, hop, self.authorization.as_ref(), deadline).await?,
             Some(preparation) => {
-                // The HTTP request gets the latest possible deadline, because `outlast` may extend the actual one that
-                // far while the registry fetches the blob. The caller enforces the actual deadline.
+                // While a slow registry fetches the blob, `outlast` keeps extending `deadline`. The HTTP request
+                // therefore gets the longest possible time limit from the start, and the caller enforces `deadline`.
                 let latest = deadline.later(preparation.longest);
                 tokio::select! {
                     biased;
@@ -300,9 +300,9 @@ impl NextRequest<'_> {
         Ok((response, slot))
     }
 
-    /// Runs concurrently with the request for a blob, for registries that take minutes to start sending it. Releases
-    /// the request's slot in the limit on concurrent sign-ins, so that other requests are not blocked, and extends the
-    /// deadline if the registry is up. Never returns.
+    /// Runs alongside a blob request, in case the registry takes minutes to fetch the blob before it responds. If
+    /// `/v2/` shows that the registry is up, this keeps extending the deadline. It also frees `password_slot` early, so
+    /// that the wait does not block other sign-ins. Never returns.
     async fn outlast(&self, preparation: Preparation<'_>, password_slot: &mut Option<Slot>) -> Infallible {
         let SignIn { client, view, deadline, .. } = self.sign_in;
         if password_slot.is_some() && client.guard.has_just_accepted(&self.account) {
@@ -310,8 +310,9 @@ impl NextRequest<'_> {
             *password_slot = None;
         }
         let ping_deadline = Preparation::until_ping(deadline).await;
-        // The registry may also be silent because it delays the refusal of a wrong password. So other sign-ins are let
-        // through only if `/v2/` accepts the password; otherwise they could lock the account.
+        // The registry may be silent because it delays its answer to a wrong password. The slot is therefore freed only
+        // if `/v2/` accepts the password. Otherwise more sign-ins with a wrong password would follow, and could lock
+        // the account.
         let password = password_slot.as_ref().and(self.authorization.as_ref());
         let answer = Box::pin(ping(client, view, password, &ping_deadline)).await;
         if answer.is_ok() {
@@ -369,9 +370,10 @@ impl NextRequest<'_> {
         let header = sent.map(|sent| &sent.header);
         let response = StatusResponse::read(response, header, client.buffer(view), deadline, client.clock.now()).await;
 
-        // A failed HEAD request for a blob proves nothing, and is not pursued: ECR Public answers each one with 401,
-        // and Harbor with 404. There are two exceptions. A first challenge is answered, and a possibly wrong password
-        // is checked, so that repeated HEAD requests do not lock the account.
+        // A failed HEAD request for a blob normally ends here, without further checks. The failure means little: ECR
+        // Public answers every such request with 401, and Harbor with 404. Handling continues only for a first
+        // authentication challenge, or if the password may be wrong. A wrong password must be detected, or repeated
+        // HEAD requests would lock the account.
         let may_be_password = self.sends_password() && response.may_refuse_password();
         if self.original.is_head_probe() && !may_be_password && (sent.is_some() || response.challenge.is_none()) {
             return Ok(Some(UpstreamMiss::NotFound));
@@ -389,8 +391,8 @@ impl NextRequest<'_> {
                     self.sign_ins += 1;
                     Ok(None)
                 }
-                // The refusal of the token may come from a firewall and not from the registry. So `/v2/` is requested
-                // to confirm that the registry is up, before the image counts as missing.
+                // The token endpoint refused a token, but the challenge may have come from a firewall and not from the
+                // registry. The image counts as missing only if a request for `/v2/` confirms that the registry is up.
                 UpstreamAnswer::NotHere(miss @ UpstreamMiss::TokenDenied) if !response.is_from_registry() => {
                     ping(client, view, None, deadline).await?;
                     Ok(Some(miss))
@@ -399,8 +401,8 @@ impl NextRequest<'_> {
             };
         }
 
-        // The token came from the challenge of another repository, which may use another token service. The request is
-        // repeated without a token.
+        // The refused token was obtained with the remembered challenge of another repository, which may use a different
+        // token service. The request is repeated without a token, to get this repository's own challenge.
         if response.status == StatusCode::FORBIDDEN && sent.is_some_and(|sent| sent.answers.is_borrowed) {
             self.sign_in.forget_challenge();
             self.authorization = None;

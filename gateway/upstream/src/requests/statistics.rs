@@ -20,14 +20,15 @@ use super::classify_response::is_head_inconclusive;
 use crate::error::{UpstreamAnswer, UpstreamFault};
 use crate::request_kind::{Purpose, RequestKind};
 
-/// A long download is added to the statistics each time this many bytes have arrived, so that the bytes count for the
-/// half hour in which they were received.
+/// A running download is added to the usage statistics each time this many bytes have arrived. The statistics have one
+/// total per half hour, so a long download must not be counted only at its end.
 const COUNT_EVERY_BYTES: u64 = 16 * 1024 * 1024;
 
 /// A callback that adds the counts of upstream requests to the usage statistics.
 pub type StatisticsSink = Arc<dyn Fn(StatisticsRow) + Send + Sync>;
 
-/// Counts one request for the registry of the client that caused it.
+/// Records one upstream request in the usage statistics. The request is attributed to the virtual registry that the
+/// client is pulling from.
 pub(crate) struct RequestCounter {
     sink: StatisticsSink,
     clock: Arc<dyn Clock>,
@@ -127,8 +128,8 @@ fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Counts the bytes of a body, and the time in which its reader waited for them. Only that time counts, so that a slow
-/// reader does not make the upstream look slow.
+/// Wraps a response body to count its bytes and its download time. Only the time spent waiting for data counts as
+/// download time, so that a slow reader does not make the upstream look slow.
 struct CountedBody {
     body: BoxStream<'static, Result<Bytes, ExchangeError>>,
     counter: RequestCounter,

@@ -1,4 +1,5 @@
-//! Converts errors of reqwest to texts with their causes, and adds advice.
+//! Turns reqwest errors into messages that include the underlying causes and, where possible, advice on how to fix
+//! them.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Sends single HTTP requests. Connections belong to origins, not to upstreams: the targets of redirects and token endpoints have hosts of
-//! their own, and must never receive the client certificate of the registry.
+//! Sends single HTTP requests to upstreams. Connections and their TLS settings are chosen by the origin of each URL. So
+//! a registry's client certificate is never sent to a redirect target or token endpoint on another host.
 
 pub mod connection_settings;
 mod error;

@@ -1,5 +1,5 @@
-//! Observes each HTTP request to an upstream or an identity provider: names this cluster in its `CDN-Loop` header, adds
-//! its span to the trace of its pull, and passes the `Date` of an upstream's response on, for checking this gateway's
+//! Instruments HTTP requests to upstreams and identity providers. Each request gets a tracing span, and a `CDN-Loop`
+//! header with the name of this cluster. The `Date` header of an upstream's response is used to check this gateway's
 //! clock.
 
 use std::sync::Arc;
@@ -29,8 +29,8 @@ fn describe(span: &mut Span, request: &mut HttpRequest, context: TraceContext) {
     span.text("http.request.method", &request.method);
     span.text("server.address", url.host_str().unwrap_or_default());
     span.number("server.port", url.port_or_known_default().unwrap_or_default());
-    // Only the upstream itself gets the `traceparent` header and has its path recorded. The URL of a redirect target
-    // may contain a signature.
+    // The path is recorded and `traceparent` is sent only for requests to the upstream itself. After a redirect, the
+    // URL may contain a secret signature, which must not appear in a trace.
     let is_upstream = request.referred_by.is_none();
     let path = if is_upstream { url.path() } else { "/REDACTED" };
     span.text("url.full", format_args!("{}{path}", url.origin().ascii_serialization()));
@@ -50,9 +50,9 @@ impl HttpExchange for ObservedExchange {
         if let Some(context) = span.context() {
             describe(&mut span, &mut request, context);
         }
-        // Only the upstream's own `Date` header is used to check this gateway's clock. Redirects lead to CDN caches,
-        // which may repeat an old date. Requests to identity providers, recognisable by having no group, are left out
-        // too.
+        // The `Date` header of a response is used to check this gateway's clock, but only if it comes from the upstream
+        // itself. A redirect may lead to a CDN, which may return a cached, old date. A request without a `group` goes
+        // to an identity provider, and is not used either.
         let is_upstream = request.referred_by.is_none() && request.group.is_some();
         let server = is_upstream.then(|| request.url.authority().to_owned());
         let source = if request.group == Some(GroupId(1)) {

@@ -1,18 +1,18 @@
-//! Which addresses may be connected to as upstreams. A user who may configure upstreams must not reach the gateway's
-//! own network. The arrows show how the target of a request is checked against the network policy.
+//! The network policy, which restricts the IP addresses of upstream requests. It keeps a user who configures upstreams
+//! from reaching the gateway's own network (SSRF). The target of each request is checked as follows.
 //!
 //! ```text
 //!   a request, a redirect, a token realm ──► its host is an address ──► the policy
 //!                                        └─► its host is a name ──► resolved for this connection ──► the policy ──► connect
 //! ```
 //!
-//! The policy applies to the address of each connection, so that changing a name's address later (DNS rebinding) gains
-//! nothing. A private network that the operator has allowed ("opened") is open to the upstreams in it, and to their
-//! redirects and token realms within it. It stays closed to the redirects and token realms of all other upstreams. An
-//! HTTP proxy resolves names itself and applies its own policy; addresses in URLs are still checked here.
+//! The address of every new connection is checked, which defeats DNS rebinding. The operator can allow ("open") private
+//! networks for upstreams. A redirect or token realm may lead into such a network only if it comes from a server in
+//! that network. Behind an HTTP proxy, only IP addresses in URLs are checked here, because the proxy resolves names.
 //!
-//! A connection test does not reveal what a name resolves to: a reader could map the internal DNS by the difference between "closed"
-//! and "not found". In an opened network, neither its message nor its duration distinguishes a closed port from an open one.
+//! Users can test the connection to an upstream. The result does not distinguish a forbidden name from an unknown one,
+//! because that would let users map the internal DNS. In an allowed private network, neither the message nor the
+//! duration of the test shows whether a port is open.
 
 use std::collections::HashSet;
 use std::fmt::Debug;
@@ -64,7 +64,8 @@ const CLOSED: [(&str, &str); 27] = [
     ("5f00::/16", "for segment routing"),
 ];
 
-/// The addresses that upstreams may have: all public ones and the private networks that the operator has allowed.
+/// Decides which IP addresses the gateway may connect to for an upstream. It allows all public addresses, and the
+/// private networks that the operator has listed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NetworkPolicy {
     opened: Vec<IpNet>,
@@ -85,13 +86,14 @@ const LOOKUPS_MAX: usize = 128;
 const LOOKUPS_OF_A_GROUP_MAX: usize = 32;
 
 tokio::task_local! {
-    /// The group that a request is sent for.
+    /// The group (tenant) on whose behalf the current request is sent.
     static GROUP: Option<GroupId>;
     /// The networks that the host names of the current request may resolve to.
     static REACH: NetworkReach;
 }
 
-/// Runs a request whose DNS lookups count against the concurrency limit of `group`.
+/// Runs `request` on behalf of `group` (a tenant). Concurrent DNS lookups are limited per group, and the lookups of
+/// this request count towards that limit.
 pub async fn on_behalf_of<T>(group: Option<GroupId>, request: impl Future<Output = T>) -> T {
     GROUP.scope(group, request).await
 }
@@ -241,7 +243,8 @@ impl GuardedResolver {
         let slot = self.lookups.take(&group).await;
         let resolver = Arc::clone(&self.resolver);
         let host = host.to_owned();
-        // A lookup cannot be cancelled, so its slot is held until it ends, even if the request has ended.
+        // A DNS lookup cannot be cancelled. It therefore runs in its own task, which holds the concurrency permit
+        // (`slot`) until the lookup ends, even if the request is dropped earlier.
         let lookup = tokio::spawn(async move {
             let _slot = slot;
             resolver.addresses(&host).await
@@ -256,8 +259,8 @@ impl GuardedResolver {
     pub(crate) async fn admit(&self, url: &Url) -> Result<(), ExchangeError> {
         self.policy.check_url(url)?;
         match url.host() {
-            // The resolver exempts the names of HTTP proxies from the network policy. A request whose target is the
-            // proxy's own host must not benefit from that, so it is checked here.
+            // The DNS resolver does not apply the network policy to the host name of an HTTP proxy. A URL with that
+            // host name would therefore bypass the policy, so its addresses are checked here.
             Some(Host::Domain(host)) if self.proxies.contains(host) => {
                 let addresses = self.addresses(host).await;
                 for address in addresses.map_err(|error| ExchangeError::Connection(Unresolved(error).to_string()))? {
@@ -269,9 +272,9 @@ impl GuardedResolver {
         }
     }
 
-    /// The networks that a request may reach when it follows a server's redirect or token realm. Public networks are
-    /// always included. An allowed private network is included only if it contains that server. `target` is the URL,
-    /// and whether a proxy resolves its name.
+    /// Returns the networks that a request may reach when the server `referred_by` has supplied its URL, in a redirect
+    /// or as a token realm. These are all public networks, and the allowed private networks that contain that server.
+    /// `target` is the URL, and whether the request goes through a proxy.
     ///
     /// # Errors
     /// If the target is in none of these networks, or its name does not resolve. This is checked before the request,
@@ -296,7 +299,8 @@ impl GuardedResolver {
         Ok(reach)
     }
 
-    /// The addresses of a URL, as far as the gateway can resolve them.
+    /// The IP addresses of a URL's host. Empty for a host name if the request goes through a proxy, because the proxy
+    /// resolves the name.
     async fn resolve_url(&self, (url, is_proxied): (&Url, bool)) -> io::Result<Vec<IpAddr>> {
         let addresses = match url.host() {
             Some(Host::Ipv4(address)) => vec![address.into()],
@@ -307,7 +311,7 @@ impl GuardedResolver {
         Ok(addresses.into_iter().map(|address| address.to_canonical()).collect())
     }
 
-    /// Checks whether a new upstream may have this URL, as its name resolves now.
+    /// Checks the URL of a new upstream against the network policy, using the current DNS records of its host.
     ///
     /// # Errors
     /// If all addresses of the name are forbidden by the network policy.
@@ -319,10 +323,12 @@ impl GuardedResolver {
         allowed(&self.policy, addresses).map(drop)
     }
 
-    /// Whether a connection error for this URL could reveal something about a private network that the operator has
-    /// allowed for upstreams. The error for a public address does not. A name that does not resolve counts as internal,
-    /// because otherwise internal names could be found by trial. Behind a proxy the result is `true`: the error names
-    /// the proxy, and the address is unknown.
+    /// Whether showing a connection error for this URL to a user could reveal details of the operator's private
+    /// network.
+    ///
+    /// If the policy allows any private network, this is `true` for a private address. It is then also `true` for a
+    /// name that does not resolve, so that users cannot probe which internal names exist. It is always `true` behind a
+    /// proxy, because the error names the proxy and the target's address is unknown.
     pub(crate) async fn reveals_network(&self, url: &Url, is_proxied: bool) -> bool {
         if is_proxied || self.policy.opened().is_empty() {
             return is_proxied;

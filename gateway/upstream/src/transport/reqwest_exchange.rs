@@ -35,7 +35,7 @@ use super::private_addresses::{
 /// How long an idle connection to an upstream is kept, as in Go's HTTP client. This is safely below the four minutes
 /// after which a NAT may drop the connection.
 const UPSTREAM_CONNECTION_IDLE: Duration = Duration::from_secs(90);
-/// Unused connections kept per upstream host: several times as many as the pull of one client opens at once.
+/// The maximum number of idle connections to keep for each upstream host. This is enough for several concurrent pulls.
 const UPSTREAM_CONNECTIONS_IDLE_MAX: usize = 32;
 /// Flow control window of an HTTP/2 response. With a latency of 80 ms, 8 MiB allow 100 MB/s, whereas the default of 64
 /// KiB allows only 0.8 MB/s. The window is fixed, not adaptive, because it also limits memory.
@@ -88,16 +88,16 @@ struct Clients {
 #[derive(Default)]
 struct KeptOrigins(HashMap<(String, u16), Instant>);
 
-/// Most origins whose idle connections are kept. It is more than a gateway normally uses within
-/// [`UPSTREAM_CONNECTION_IDLE`], although each registry has several hosts for tokens and blobs.
+/// The maximum number of origins for which idle connections are kept. A gateway normally contacts fewer origins within
+/// [`UPSTREAM_CONNECTION_IDLE`], even counting the token and CDN hosts of each registry.
 const ORIGINS_MAX: usize = 128;
 
-/// The clients for upstreams that have their own certificate authorities. The key is the PEM text of the authorities,
-/// and the index of the origin's connection settings if it has any.
+/// A cache of HTTP clients for upstreams that trust additional certificate authorities. The key has two parts: the PEM
+/// text of those authorities, and the origin's index in `Transport::connections` if it is listed there.
 type ClientsByCa = HashMap<(Arc<str>, Option<usize>), Clients>;
 
-/// Most entries of `ClientsByCa`. It is more than the number of private certificate authorities that a gateway normally
-/// uses.
+/// The maximum number of entries in the `ClientsByCa` cache. A gateway normally uses fewer private certificate
+/// authorities than this.
 const CLIENTS_BY_CA_MAX: usize = 128;
 
 impl KeptOrigins {
@@ -161,7 +161,8 @@ impl ReqwestExchange {
         let added = Certificates::from_pem(key.0.as_bytes()).map_err(|error| TransportError(error.to_string()))?;
         settings.authorities = Some(settings.authorities.map_or_else(|| added.clone(), |own| own.and(&added)));
         let clients = Clients::new(&self.transport, &settings, &self.resolver)?;
-        // Clients for outdated certificates accumulate as upstreams are changed, so a full map is emptied.
+        // When an upstream's CA certificates are changed, the HTTP clients for the old ones stay in this cache. So the
+        // cache is cleared when it is full, and the clients still in use are created again.
         if by_ca.len() >= CLIENTS_BY_CA_MAX {
             by_ca.clear();
         }
@@ -236,7 +237,8 @@ fn body(response: reqwest::Response, idle: Duration) -> impl Stream<Item = Resul
 impl HttpExchange for ReqwestExchange {
     async fn check_address(&self, url: &UpstreamUrl) -> Result<(), ForbiddenAddress> {
         let url = url.api("");
-        // Behind a proxy, the proxy resolves names.
+        // If the request goes through a proxy, the proxy resolves the host name, so its addresses cannot be checked
+        // here.
         let is_proxied = Proxies::of_process().for_url(&url).is_some();
         self.resolver.check_address(&url, is_proxied).await
     }

@@ -43,8 +43,8 @@ async fn serve() -> anyhow::Result<()> {
     eprintln!("Running the first CI jobs");
     let mut fleet = Fleet::new(roadstead.url.clone(), access);
     fleet.run_first_jobs().await?;
-    // Push a new build of the tag. The warm-up below discovers it, and the registry's cooldown rule withholds it from
-    // clients for now.
+    // Demonstrates the cooldown rule, which withholds an image from clients until it has a minimum age. A new build is
+    // pushed under an existing tag, and `image warm` below fetches it into the cache.
     hub.push("library/nginx", "1.29", &upstreams::image(0, 2_200));
     roadstead.run("image warm --registry 1 library/nginx:1.29 library/alpine:3.20").await?;
     roadstead.run("image warm --registry 1 --every 24h library/nginx:1.29 library/alpine:3.20").await?;

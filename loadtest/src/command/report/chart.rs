@@ -7,14 +7,15 @@ use super::format::millis;
 use super::results::{LoadResult, Measurement, Point};
 
 const POINTS_MAX: usize = 200;
-/// Times that differ by more than this factor get a logarithmic axis.
+/// The latency axis is linear while the ratio of its highest to its lowest latency is below this value, and logarithmic
+/// otherwise.
 const LINEAR_UP_TO: f64 = 30.0;
 /// The CSS classes of each server's lines. The first server is drawn in the accent colour.
 const LINE_CLASSES: [&str; 3] = ["l-accent", "l-dim", "l-ink dash"];
 
 pub(super) struct Chart {
     pub(super) label: String,
-    /// CSS classes and data of the paths, from back to front.
+    /// The SVG paths of the chart in drawing order, each as its CSS classes and its `d` attribute.
     pub(super) paths: Vec<(&'static str, String)>,
     /// The horizontal grid lines: the distance from the top in pixels, and the label.
     pub(super) grid: Vec<(String, String)>,
@@ -44,7 +45,8 @@ fn condensed(measurement: &Measurement, seconds: usize) -> Vec<(f64, Point)> {
 }
 
 impl Chart {
-    /// Builds the latency chart of one load. `None` if too few seconds have completed pulls to draw a line.
+    /// Builds the latency chart of one load (a group of simulated clients). Returns `None` if there are too few data
+    /// points to draw a line.
     pub(super) fn new(result: &LoadResult) -> Option<Self> {
         let seconds = result.servers.iter().map(|server| server.timeline.len()).max()?.max(1);
         let servers: Vec<_> = result.servers.iter().map(|server| condensed(server, seconds)).collect();

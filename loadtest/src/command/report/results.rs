@@ -9,8 +9,8 @@ use serde::Serialize;
 
 use crate::command::servers::Server;
 
-/// At this processor utilisation (0 to 1), the load generator may be the bottleneck instead of the server. The next
-/// constant is the corresponding threshold for its whole machine.
+/// The CPU utilisation (0 to 1) from which the load generator counts as overloaded. It may then be the bottleneck,
+/// instead of the server under test.
 const DRIVER_BUSY: f64 = 0.8;
 const MACHINE_BUSY: f64 = 0.95;
 
@@ -41,8 +41,8 @@ pub struct Measurement {
     pub(super) hit_percent: Option<f64>,
     pub(super) rate_by_round: Vec<f64>,
     pub(super) median_ms_by_round: Vec<f64>,
-    /// The processor time, memory and upstream traffic that the test used. Loads that run at the same time are measured
-    /// together, and only the first of them has a value.
+    /// The processor time, memory and upstream traffic used while these simulated clients ran. If several groups of
+    /// clients (loads) ran at the same time, the first has the total and the others have `None`.
     pub cost: Option<Cost>,
     /// One point for each second of the test. If the test is repeated in several rounds, their points are concatenated.
     pub(super) timeline: Vec<Point>,
@@ -68,8 +68,7 @@ pub struct Cost {
     /// The peak resident memory of all monitored processes together.
     pub server_memory_bytes: Option<u64>,
     pub(super) driver_processor_seconds: f64,
-    /// The number of seconds in which a driver used nearly all of its processors. The next field counts the seconds in
-    /// which all processes of its machine together did.
+    /// The number of seconds during which a load generator (driver) used nearly all of its CPU capacity.
     pub(super) driver_busy_seconds: u64,
     pub(super) machine_busy_seconds: u64,
 }
@@ -93,8 +92,8 @@ impl LoadResult {
         if self.load.client.pulls_images() { "pulls" } else { "requests" }
     }
 
-    /// How many times as fast the first server is as `other`. Rates are compared if the simulated clients pull as fast
-    /// as they can, and median pull times otherwise.
+    /// The speed-up of the first tested server over `other`: 2.0 means twice as fast. If the simulated clients pull as
+    /// fast as they can, this compares pulls per second. Otherwise it compares the median pull times.
     pub(super) fn factor(&self, other: &Measurement) -> Option<f64> {
         let first = &self.servers[0];
         let by_time = other.latency_ms?.p50 / first.latency_ms?.p50;
@@ -115,8 +114,8 @@ impl Measurement {
         self.rounds.push(Tally::default());
     }
 
-    /// Adds one second to the timeline and to the current round. `tallies` has the counts of each driver for that
-    /// second.
+    /// Records the results of one second, both in the timeline and in the totals of the current round (a repetition of
+    /// the test). `tallies` has the pull counts of that second from each load-generating machine.
     pub fn add_second<'a>(&mut self, tallies: impl Iterator<Item = &'a Tally>) {
         let mut second = Tally::default();
         for tally in tallies {

@@ -40,7 +40,8 @@ fn per_pull(cost: &Cost, seconds: f64) -> Option<String> {
     (cost.pulls > 0).then(|| millis(seconds * 1000.0 / cost.pulls as f64))
 }
 
-/// The lowest and the highest rate of the rounds.
+/// Formats the range of the pull rate over the repetitions of a test, such as `90 to 110`. `None` if the test ran only
+/// once.
 fn spread(row: &Measurement) -> Option<String> {
     let rates = || row.rate_by_round.iter().copied();
     (rates().len() > 1)

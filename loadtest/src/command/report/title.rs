@@ -1,4 +1,4 @@
-//! The title of a report, from the settings that were in effect.
+//! Builds the title of a load test report from the settings that the test ran with.
 
 use roadstead_loadtest::driver::scenario::Load;
 

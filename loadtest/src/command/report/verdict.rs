@@ -56,8 +56,8 @@ pub(super) fn summary(loads: &[LoadResult], passed: bool) -> String {
     format!("{failed} of the {}{of} failed.{limit}", counted(all, unit))
 }
 
-/// The measurement of the second server on the command line. `None` if there is none; the baseline without a cache does
-/// not count.
+/// The results of the second server under test, with which the first is compared. `None` if only one server was tested.
+/// The baseline run, which pulls directly from the upstream, does not count as a server.
 fn rival(result: &LoadResult) -> Option<&Measurement> {
     result.servers.get(1).filter(|second| !second.is_baseline)
 }
@@ -90,8 +90,8 @@ fn reached(loads: &[LoadResult], server: usize) -> String {
     )
 }
 
-/// Describes the baseline (the same pulls directly from the upstream), and the upstream bandwidth that it assumes.
-/// Empty if no baseline was measured.
+/// The report's sentences about the baseline run, in which the clients pull directly from the upstream without a cache.
+/// They also state `link`, the simulated bandwidth of the upstream. Empty if there was no baseline run.
 pub(super) fn without_a_cache(loads: &[LoadResult], link: Bandwidth) -> Vec<String> {
     if !loads[0].servers.get(1).is_some_and(|second| second.is_baseline && second.cost.is_some()) {
         return Vec::new();
@@ -101,8 +101,8 @@ pub(super) fn without_a_cache(loads: &[LoadResult], link: Bandwidth) -> Vec<Stri
         failed => format!(" Another {} failed.", number(failed as f64)),
     };
     let costs = |server: usize| loads.iter().flat_map(move |load| &load.servers[server].cost);
-    // The number of pulls is stated beside the bytes, because it differs between the runs with and without the cache if
-    // the test has a fixed duration.
+    // Formats the bytes that the upstream sent, for the runs with and without the cache. The number of pulls is
+    // included, because two runs of the same duration complete different numbers of pulls.
     let [with, without] = [0, 1].map(|server| {
         let sent = bytes(costs(server).filter_map(|cost| cost.upstream_bytes).sum::<u64>() as f64);
         let completed = loads.iter().map(|load| load.servers[server].completed).sum::<u64>();

@@ -1,4 +1,5 @@
-//! Sends the body of an answer: paced, counted, corrupted or cut off.
+//! Sends a response body, and counts its bytes. Bandwidth limits may slow the body down, and injected faults may
+//! corrupt it or cut it off.
 
 use std::convert::Infallible;
 use std::io;
@@ -120,7 +121,8 @@ impl BodySender {
         Some(chunk)
     }
 
-    /// Closes, resets or suspends the transfer. Returns only for `Cut::Hang`, once the test releases the transfer.
+    /// Interrupts the response body as the injected fault `cut` demands. `Cut::Hang` waits until the test calls
+    /// `release`, and then returns. The other faults close or reset the connection, and never return.
     async fn cut_off(&mut self, cut: Cut) {
         match cut {
             Cut::Hang => {
@@ -135,8 +137,8 @@ impl BodySender {
             Cut::Truncate => self.connection.close(),
             Cut::Reset => self.connection.reset(),
         }
-        // Stops producing data, so that the HTTP server flushes its buffer. The connection was marked for closing
-        // above, so that flush fails and ends it.
+        // The connection is now marked to be closed at its next flush. Producing no more data makes the HTTP server
+        // flush its buffer, which ends the connection.
         tokio::task::yield_now().await;
         std::future::pending().await
     }

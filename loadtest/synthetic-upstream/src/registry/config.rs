@@ -30,8 +30,8 @@ pub struct Config {
     pub bandwidth: Bandwidth,
     /// The rate limit on manifest downloads. Default: none.
     pub rate_limit: Option<RateLimit>,
-    /// Permanent deviations of this registry from the specification, expressed as faults. They stay when a test
-    /// replaces `faults`.
+    /// Faults that are always active, to imitate how a real registry deviates from the specification. Unlike `faults`,
+    /// they are not replaced by `set_faults`.
     pub quirks: Vec<Fault>,
     /// A Harbor-style project that contains all repositories. Clients then have to request `<project>/<repository>`.
     pub project: Option<String>,
@@ -108,7 +108,8 @@ pub struct TokenAuth {
     pub realm_host: Option<String>,
     /// The `service` value in the 401 challenge. The token endpoint requires the same value in token requests.
     pub service: String,
-    /// A scope that the challenge states instead of the real one; some registries send a placeholder.
+    /// If set, the 401 challenge names this scope instead of the scope that the request needs. This imitates registries
+    /// that send a placeholder scope.
     pub challenge_scope: Option<String>,
     /// The JSON field in which the token endpoint returns the token.
     pub field: TokenField,
@@ -116,8 +117,8 @@ pub struct TokenAuth {
     pub refusal: TokenRefusal,
     /// Whether a request for a missing repository is refused as if the repository were private.
     pub missing_is_private: bool,
-    /// The status for a token that this server never issued, such as a password sent as a token. `None` is 401, as for
-    /// an expired token.
+    /// The HTTP status with which the registry rejects a bearer token that it never issued, such as a password sent as
+    /// a token. With `None`, the status is 401.
     pub foreign_token: Option<u16>,
     /// The status with which the token endpoint refuses a `POST` request. With `None`, it accepts `POST` too.
     pub post: Option<u16>,

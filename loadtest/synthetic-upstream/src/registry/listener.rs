@@ -28,7 +28,8 @@ use super::{Protocol, Tls};
 /// How many connections may wait to be accepted. Tests open hundreds at once.
 const BACKLOG: u32 = 1024;
 
-/// The send buffer of one HTTP/2 stream. It is several megabytes, so that the client's window is the limit.
+/// The size of the send buffer of one HTTP/2 stream. It is large, so that throughput is limited by the client's flow
+/// control window and not by this buffer.
 const HTTP2_SEND_BUFFER: usize = 4 * 1024 * 1024;
 
 /// The two listening ports of a synthetic upstream: the registry, and the simulated CDN that it redirects to.
@@ -105,8 +106,8 @@ impl Port {
         let context = ConnectionContext { origin, tls, counters, answer };
         let socket = bind(addr)?;
         let addr = socket.local_addr()?;
-        // The spare socket reserves the port while the listener is closed. It is bound now, because a second socket can
-        // bind the port only before the first one listens.
+        // A second socket keeps the port number reserved while a test has closed the listener. It must be bound now,
+        // because binding fails once the first socket is listening.
         let spare = bind(addr)?;
         let accepting = Some(Accepting::start(socket.listen(BACKLOG)?, context.clone()));
         Ok(Self { addr, context, state: Mutex::new(ListenerState { accepting, spare }) })

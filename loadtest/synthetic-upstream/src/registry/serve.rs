@@ -61,7 +61,8 @@ pub struct Server {
     pub(super) scheme: &'static str,
     pub(super) cdn_port: AtomicU16,
     cdn_host: Option<String>,
-    /// The digests of the blobs that were requested by `GET`. Recorded only for the `ColdHead` fault.
+    /// The digests of the blobs that were requested by `GET`. Only the `ColdHead` fault uses them: it answers `HEAD`
+    /// with 404 for all other blobs.
     fetched: Mutex<HashSet<String>>,
     pub(super) signature: Arc<AtomicU64>,
 }

@@ -1,4 +1,4 @@
-//! TLS of a port: the offered protocols and the accepted clients.
+//! The TLS settings of the synthetic upstream: which HTTP versions it offers, and which client certificates it accepts.
 
 use std::io;
 use std::sync::Arc;

@@ -18,17 +18,17 @@ use crate::{ApplyError, Context, read};
 
 /// The most tags that are read from one repository to find out which content belongs to which image.
 const TAGS_MAX: usize = 10_000;
-/// The most digests to read from the manifests of one repository. They are read to delete an image, or to find out
-/// which images are protected from eviction.
+/// The maximum number of digests to load from the manifests of one repository. This limits the work of finding out
+/// which blobs belong to which image, before an image is deleted or evicted.
 pub(crate) const CONTENT_MAX: usize = 500_000;
 /// Most blobs and manifests that are deleted together with an image. The rest stays until it is evicted.
 const DELETED_MAX: usize = 1000;
 /// The number of manifests that are read in one table scan. Each references at most a few thousand digests.
 const MANIFESTS_AT_ONCE: usize = 100;
 
-/// The rules that may protect images of a repository from removal. Such a rule pins a tag to a digest, or sets a
-/// minimum age for new images (a cooldown). Returns one set of rules per virtual registry, for the registries that use
-/// the upstream and have such rules.
+/// Returns the rules that may protect images of `repository` from eviction. These are pins, which fix a tag to a
+/// digest, and cooldowns, which keep serving the old image until the new one has a minimum age. The result has one
+/// entry for each virtual registry that uses `upstream` and has such rules.
 pub(crate) fn keeping_rules(
     registries: &[Registry],
     links: &[Link],
@@ -78,8 +78,8 @@ impl RepositoryImages {
         for (key, value) in &rows {
             let entry = table::entry_of_tag_key(key).ok_or(InvalidKey(Table::Tags))?;
             let row = TagEntry::decode(value)?;
-            // Tags from before the upstream's cache was last cleared are skipped. Their rows still exist, but their
-            // content is gone.
+            // Clearing an upstream's cache starts a new epoch, but leaves the old tag rows in place. Tags of earlier
+            // epochs are skipped, because their content is gone.
             if let Reference::Tag(tag) = entry.reference
                 && Some(row.upstream_epoch) == epoch
             {
@@ -118,8 +118,8 @@ impl RepositoryImages {
         &images | &of(&|tag| tag.subject().is_some_and(|subject| images.contains(&subject)))
     }
 
-    /// `digests`, and everything that they reference, directly or indirectly. The references of the manifest `deleted`
-    /// are not followed.
+    /// Returns `digests` together with all manifests and blobs that they reference, directly or indirectly. The
+    /// manifest `deleted` is treated as if it referenced nothing.
     fn content(&self, digests: impl Iterator<Item = Digest>, deleted: Option<&Digest>) -> HashSet<Digest> {
         let mut pending: Vec<Digest> = digests.collect();
         let mut content = HashSet::new();
@@ -145,11 +145,12 @@ impl RepositoryImages {
         let content = self.content(deleted.into_iter(), None);
         let tagged = self.tags.iter().filter(|tag| !is_image(tag)).map(|(_, digest)| digest);
         let untagged = self.manifests.keys().filter(|manifest| !content.contains(manifest));
-        // Another index may reference the manifest that is being deleted. That does not keep the manifest's layers,
-        // which are useless without it.
+        // Collects the content that the other images still need. The layers of the manifest being deleted do not count,
+        // even if another index references that manifest, because they are useless without it.
         let others = self.content(tagged.chain(untagged).copied(), image.digest());
         let mut own: Vec<Digest> = content.difference(&others).copied().collect();
-        // Layers come first, so that a manifest is deleted only if all its layers are, even if the list is truncated.
+        // Layers are sorted before manifests, because the list is truncated below. So a manifest is never deleted while
+        // its layers are left behind.
         own.sort_unstable_by_key(|digest| (self.manifests.contains_key(digest), *digest));
         own.truncate(DELETED_MAX);
         own

@@ -1,11 +1,11 @@
-//! The index of cache entries: the entries of each upstream, newest first, and their number.
+//! An index that lists and counts the cache entries (tags and digests) of each upstream, newest first.
 //!
-//! Each cached digest and tag has one row in the index, and is counted once. The key of the row contains the upstream's
-//! epoch, a generation number that increases whenever the upstream's whole cache is invalidated. The index of the new
-//! epoch is empty, and the old count no longer applies. So clearing a cache empties its list without removing rows.
-//! Rows of earlier epochs are removed when their entry is recorded again.
+//! Each entry has one row in the index. The row's key contains the upstream's epoch, a number that increases whenever
+//! the upstream's whole cache is invalidated. Only rows of the current epoch are listed and counted, so clearing a
+//! cache does not have to delete any rows. A row of an earlier epoch is removed when its entry is cached again.
 //!
-//! An entry counts in the quota of the group that pulled it first: the owner of the upstream, or a group that the upstream is shared with.
+//! An entry counts towards the quota of the group (tenant) that pulled it first. That is the upstream's owner, or a
+//! group with which the upstream is shared.
 
 use std::collections::BTreeMap;
 
@@ -50,8 +50,9 @@ pub(super) fn other_group(upstream: &Upstream, group: GroupId) -> Option<GroupId
     (group != upstream.group).then_some(group)
 }
 
-/// Updates the index of cache entries after an entry was recorded. `before` is the entry's previous position in the
-/// index, even if the upstream's cache has been cleared since.
+/// Adds a newly stored cache entry to the index of its upstream, at the position `now`. If the entry was cached before,
+/// `before` is its old position, and the row there is removed. That position may date from before the upstream's cache
+/// was last cleared.
 pub(super) fn entry_recorded(
     context: &mut Context<'_>,
     entry: &EntryRef,
@@ -82,7 +83,8 @@ pub(super) fn remove_invalidated(
     remove(context, entry, IndexPosition { epoch, created_at })
 }
 
-/// Replaces the index row of an entry, so that the entry counts in the quota of another group.
+/// Replaces the row of a cache entry in the index of its upstream, and updates the counts. Used to move the entry to
+/// the quota of another group (tenant).
 pub(super) fn replace(
     context: &mut Context<'_>,
     entry: &EntryRef,
@@ -104,8 +106,8 @@ fn add(
     let key = position.key(entry);
     let existing: Option<Indexed> = load(context.rows, Table::Indexed, &key)?;
     if let Some(existing) = existing {
-        // `descriptors` counts the layers or manifests that this entry references. Their rows stay stored even if the
-        // entry is recorded again without them, so the count never decreases.
+        // `descriptors` is the number of layers or child manifests that this entry references. The larger value is
+        // kept, because storing the entry again without its references does not delete their rows.
         row.descriptors = row.descriptors.max(existing.descriptors);
         row.other_group = existing.other_group;
     }
@@ -127,8 +129,8 @@ pub(super) fn remove(context: &mut Context<'_>, entry: &EntryRef, position: Inde
     let key = position.key(entry);
     let Some(row) = load::<Indexed>(context.rows, Table::Indexed, &key)? else { return Ok(()) };
     context.rows.delete(Table::Indexed, &key)?;
-    // The stored count covers only the entries since the upstream's cache was last cleared, so an older entry is not
-    // subtracted.
+    // The count of entries restarts at zero when the upstream's cache is cleared. An entry from before that is not part
+    // of the count, so nothing is subtracted for it.
     let Some(mut count) = count(context, entry.upstream, position.epoch)? else { return Ok(()) };
     change_count(&mut count, row, u64::saturating_sub);
     Ok(store(context.rows, Table::EntryCounts, &id_key(entry.upstream.0), &count)?)

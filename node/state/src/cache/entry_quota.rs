@@ -18,8 +18,9 @@ use crate::rows::InvalidKey;
 use crate::table::{self, Table};
 use crate::{ApplyError, Context, read};
 
-/// Removes the cache entries of an upstream that count towards the quota of `group` and were last used before
-/// `unused_since`. One call does a limited part of the work, and continues after the index key `after`.
+/// Removes cache entries of `upstream` that have not been used since `unused_since`. Only entries that count towards
+/// the quota of `group` (a tenant) are removed. Each call handles one batch, and returns the key to pass as `after` in
+/// the next call.
 pub(crate) fn drop_unused(
     context: &mut Context<'_>,
     group: GroupId,
@@ -31,9 +32,9 @@ pub(crate) fn drop_unused(
         return Ok(Outcome::UnusedDropped { next: None });
     };
     let prefix = table::indexed_prefix(upstream.id, upstream.epoch);
-    // The index is sorted newest first. Entries that were created after `unused_since` are skipped, because they cannot
-    // have been unused for long enough. If the upstream's cache was cleared since the previous call, `after` is
-    // outdated, and the scan restarts.
+    // The index is sorted newest first, so the scan starts at the first entry created before `unused_since`. Newer
+    // entries cannot have been unused for long enough. The cursor `after` is ignored if it lies before that point, as
+    // it does when the upstream's cache was cleared since the previous call.
     let oldest = table::indexed_since(upstream.id, upstream.epoch, unused_since);
     let after = after.unwrap_or_default().max(oldest.as_slice());
     let rows = context.rows.scan(Table::Indexed, &prefix, Some(after), limits::REMOVAL_STEP)?;
@@ -49,8 +50,8 @@ pub(crate) fn drop_unused(
             && last_used::at(context, &entry, created_at)? < unused_since
             && !pass_to_other_group(context, group, &upstream, &entry, created_at, row)?
         {
-            // Removing a manifest also examines the entries that it references, which can be thousands. They count
-            // towards the work limit.
+            // Removing a manifest may examine thousands of entries that it references. Their number is added to
+            // `examined`, which limits the size of this batch.
             examined += remove_entries::remove(context, &entry, &links)?;
             last_removed = Some(entry);
         }
@@ -59,8 +60,8 @@ pub(crate) fn drop_unused(
             break;
         }
     }
-    // Only the last removed entry is announced. That is enough, because a gateway clears its whole metadata cache on
-    // any such announcement.
+    // Gateways are notified only of the last removed entry. That is enough, because any such notification makes a
+    // gateway clear its whole metadata cache.
     if let Some(entry) = last_removed {
         context.changed(Changed::Purged(entry));
     }

@@ -50,8 +50,8 @@ fn drop_group(
         let parsed = table::parse_indexed_key(key);
         let (entry, created_at) = parsed.ok_or(InvalidKey(Table::Indexed))?;
         let is_removed = match &entry.reference {
-            // The row of a tag stays as long as its upstream exists. The row shows that this upstream once delivered
-            // the tag, so upstreams with a lower priority are not asked for the tag.
+            // An invalidated tag keeps its row until the upstream is deleted. The row records that this upstream has
+            // served the tag, which prevents an upstream with a lower priority from taking over the name.
             Reference::Tag(_) => !exists,
             Reference::Digest(_) => is_invalidated(context, &entry, epoch)?,
         };
@@ -63,8 +63,8 @@ fn drop_group(
     Ok(Outcome::InvalidatedDropped { entries: removed, is_complete: false })
 }
 
-/// Whether the stored row of a digest still belongs to `epoch`, an invalidated generation of the upstream's cache. It
-/// does not if the digest was downloaded again since.
+/// Whether the cached digest `entry` is still invalid, because its row dates from `epoch`, an invalidated generation of
+/// the upstream's cache. Returns `false` if the digest has been downloaded again since.
 fn is_invalidated(context: &Context<'_>, entry: &EntryRef, epoch: Epoch) -> Result<bool, ApplyError> {
     let Reference::Digest(digest) = &entry.reference else { return Ok(false) };
     let key = table::content_key(entry.upstream, &entry.repository, digest);

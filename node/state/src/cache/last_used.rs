@@ -38,14 +38,16 @@ struct ImageUse<'a> {
 }
 
 impl ImageUse<'_> {
-    /// The last recorded use of an entry. `None` if there is none, or if this group has never used the entry.
+    /// When `entry` was last used, by any group (tenant). Returns `None` if `self.group` has never used it, so that the
+    /// first use by each group is always recorded.
     fn previous(&self, context: &Context<'_>, entry: &EntryRef) -> Result<Option<Timestamp>, ApplyError> {
         Ok(row(context, entry)?.filter(|row| row.groups.contains(&self.group)).map(|row| row.at))
     }
 }
 
-/// Records that a client has requested a cache entry, whether or not it downloaded the content. For a tag or manifest,
-/// this counts as a use of the whole image. `rows_left` limits the rows that are written for that, and is decremented.
+/// Records that a client has requested a cache entry, with or without downloading it. A request for a tag or manifest
+/// also marks all content of the image as used. `rows_left` is the remaining budget of rows to write for that content,
+/// and is decremented.
 pub(super) fn record_request(
     context: &mut Context<'_>,
     region: &RegionId,
@@ -77,9 +79,9 @@ pub(super) fn record_request(
     record_image(context, used, manifest, digest, Recorded::AllContent, rows_left)
 }
 
-/// Whether this use of an image has to be recorded, because the last recorded one is too old. The time on the
-/// manifest's stored object in this region is checked too, because the time on the cache entry may come from a use in
-/// another region.
+/// Whether the last recorded use of an image is so old that this use must be recorded. Two timestamps are checked: that
+/// of the cache entry, and that of the manifest in this region's object store. The first alone is not enough, because a
+/// use in another region also updates it.
 fn is_due(context: &Context<'_>, used: ImageUse<'_>, manifest: &EntryRef, digest: &Digest) -> Result<bool, ApplyError> {
     let ImageUse { at, region, .. } = used;
     let Some(recorded) = used.previous(context, manifest)? else { return Ok(true) };
@@ -87,9 +89,9 @@ fn is_due(context: &Context<'_>, used: ImageUse<'_>, manifest: &EntryRef, digest
     Ok(at >= recorded.after(objects::use_interval(context, region)?))
 }
 
-/// Records a use of everything that a newly downloaded manifest references. Its layers may have been cached long
-/// before, and the client may not request them. A layer that is not cached gets no row: when it is downloaded, its
-/// creation time counts as its last use.
+/// Marks the cached layers and child manifests of a newly downloaded manifest as used. The client may already have
+/// those layers and never request them. Layers that are not cached need no record, because their later download counts
+/// as a use.
 pub(super) fn record_fetched(
     context: &mut Context<'_>,
     region: &RegionId,
@@ -111,7 +113,8 @@ pub(super) fn record_fetched(
 /// Selects the blobs and manifests of an image for which a use is recorded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Recorded {
-    /// All content of the image. This includes content that is not cached, because it is often just being downloaded.
+    /// Record a use for all blobs and manifests of the image, even those that are not cached yet. They are often being
+    /// downloaded at this moment.
     AllContent,
     CachedContent,
 }
@@ -169,8 +172,9 @@ pub(super) fn children(
     Ok(load(context.rows, Table::Children, &key)?)
 }
 
-/// Whether `content` is also used independently of `manifest`, through another image or on its own. That is assumed if
-/// it was used later than the manifest, or by a group that has not used the manifest.
+/// Whether the layer or child manifest `content` is also used apart from `manifest`, for example by another image. This
+/// is assumed if `content` was used more recently than `manifest`, or by a group (tenant) that has never used
+/// `manifest`.
 pub(crate) fn is_used_without(
     context: &Context<'_>,
     content: &EntryRef,
@@ -207,8 +211,8 @@ pub(super) fn add_group(context: &mut Context<'_>, entry: &EntryRef, group: Grou
     if groups(context, entry)?.contains(&group) { Ok(()) } else { record(context, entry, Timestamp(0), group) }
 }
 
-/// Like [`add_group`], but only if the entry already has a record of use. The entry may not be cached, and a new record
-/// would then be left behind, because records are removed together with their cache entry.
+/// Like [`add_group`], but does nothing if no use of `entry` has been recorded yet. Such an entry may not be cached at
+/// all. A new record for it would leak, because records are only removed together with their cache entry.
 pub(super) fn add_group_if_used(context: &mut Context<'_>, entry: &EntryRef, group: GroupId) -> Result<(), ApplyError> {
     if row(context, entry)?.is_some_and(|row| !row.groups.contains(&group)) {
         record(context, entry, Timestamp(0), group)?;
@@ -234,8 +238,8 @@ pub(crate) fn at(context: &Context<'_>, entry: &EntryRef, created_at: Timestamp)
     let recorded = row(context, entry)?.map_or(created_at, |row| row.at.max(created_at));
     let recorded = match &entry.reference {
         Reference::Tag(tag) if tag.subject().is_none() => recorded,
-        // Uses through a manifest are recorded only once per `LAST_USED_INTERVAL`, so the real last use may be up to
-        // that much later.
+        // The recorded time can lag behind the real last use, because a use of an image's content is recorded only once
+        // per `LAST_USED_INTERVAL`. The interval is added, so that the entry never looks older than it is.
         _ => recorded.after(limits::LAST_USED_INTERVAL),
     };
     let usage: Option<Usage> = load(context.rows, Table::Usage, &table::entry_key(entry))?;

@@ -97,8 +97,8 @@ pub(crate) fn begin_run_if_due(
         policy.next_run_at = next_run(&policy.settings, now);
         store_policy(context, &policy)?;
     }
-    // The earlier of the two cut-off times applies. So raising the policy's age limit takes effect at once, and
-    // lowering it only with the next run.
+    // The cut-off time stored with the last run is compared with the one from the current settings, and the earlier one
+    // is used. So a longer retention period applies at once, but a shorter one only from the next run.
     Ok(policy.last_run.map(|run| run.unused_since.min(unused_since)))
 }
 

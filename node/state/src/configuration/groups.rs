@@ -12,8 +12,8 @@ use crate::rows::{load, load_all, store};
 use crate::table::{self, Table, id_key};
 use crate::{ApplyError, Context};
 
-/// Generated group ids never exceed this value. A higher id can only come from a client that has named a new group by
-/// its GitLab id.
+/// The upper bound for automatically assigned group ids. A group can have a higher id only if a client has created it
+/// with an explicit GitLab group id.
 const COUNTED_ID_MAX: u64 = u32::MAX as u64;
 
 pub(super) fn find(context: &Context<'_>, group: &GroupRef) -> Result<Option<GroupId>, ApplyError> {
@@ -26,9 +26,10 @@ pub(super) fn find(context: &Context<'_>, group: &GroupRef) -> Result<Option<Gro
     })
 }
 
-/// Builds the row of a new group, without storing it. If `group` is a GitLab id, that id also serves as the path,
-/// because the real path is unknown here. If `group` is a path, the next free id is assigned. That id has to be
-/// searched for, because GitLab ids may occupy any number.
+/// Builds the row of a new group (tenant), without storing it.
+///
+/// A group that is given by its GitLab id gets that id, and uses it as its path too, because the real path is unknown
+/// here. A group that is given by its path gets the next unused id. Ids that GitLab groups already occupy are skipped.
 pub(super) fn new(context: &mut Context<'_>, group: &GroupRef) -> Result<Group, ApplyError> {
     let (id, path) = match group {
         GroupRef::Id(id) => (*id, id.to_string()),
@@ -62,8 +63,8 @@ pub(crate) fn delete(context: &mut Context<'_>, id: GroupId) -> Result<Outcome, 
     for table in [Table::Groups, Table::CleanupPolicies] {
         context.rows.delete(table, &id_key(id.0))?;
     }
-    // The id of a deleted group is never generated again. Audit records and usage statistics keep it, so a new group
-    // with the same id could read them.
+    // The counter is advanced so that the id of the deleted group is never assigned again. A new group with that id
+    // could read the old group's audit records and usage statistics.
     if id.0 <= COUNTED_ID_MAX {
         context.counters.last_group = context.counters.last_group.max(id.0);
     }

@@ -28,7 +28,7 @@ pub(super) fn of_registry(context: &Context<'_>, registry: RegistryId) -> Result
     Ok(links)
 }
 
-/// The other upstreams that share a registry with this one.
+/// Finds the virtual registries that use `upstream`, and returns all their other upstreams.
 pub(crate) fn upstreams_beside(links: &[Link], upstream: UpstreamId) -> BTreeSet<UpstreamId> {
     let registries = links.iter().filter(|link| link.upstream == upstream).map(|link| link.registry);
     let registries: BTreeSet<RegistryId> = registries.collect();
@@ -43,8 +43,8 @@ pub(super) fn next_position(links: &[Link], at_most: usize) -> Result<u32, Apply
     next.filter(|_| links.len() < at_most).ok_or(Refusal::TooManyUpstreams(at_most).into())
 }
 
-/// Fails if `registry` allows anonymous pulls and one of `upstreams` belongs to another group (tenant). Only a command
-/// with `may_open_shared_upstreams` may expose such an upstream.
+/// Prevents a group (tenant) from making another group's upstream public. Fails if `registry` allows anonymous pulls
+/// and one of `upstreams` belongs to another group. Commands with `may_open_shared_upstreams` are exempt.
 pub(super) fn check_open(
     context: &Context<'_>,
     registry: &Registry,
@@ -163,8 +163,8 @@ pub(crate) fn replace(
             return Err(Refusal::OtherGroup(added).into());
         }
         check_open(context, &registry, [added])?;
-        // Each added upstream is checked against the size limit of the configuration on its own, so several together
-        // may exceed the limit by a few bytes.
+        // The configuration has a size limit, and each new link is checked against it separately. Several links
+        // together may therefore exceed the limit by a few bytes.
         size_limit::check(context, Some(registry.group), None, &new_link(context, registry.id, added, 1))?;
     }
 

@@ -1,4 +1,5 @@
-//! Changes of the configuration: unique names, conflicts, and what is deleted with an object.
+//! Applies the commands that change the configuration. These modules enforce unique names, detect conflicting changes,
+//! and delete dependent objects.
 
 pub(crate) mod cleanup_policies;
 pub(crate) mod first_start;

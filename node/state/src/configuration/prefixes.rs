@@ -11,8 +11,8 @@ use crate::rows::{load, load_all, store};
 use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
 
-/// A group keeps the former path prefixes of its virtual registries, so that no other group can take them. This is the
-/// most that it keeps: beyond this number, the oldest prefix becomes free.
+/// The maximum number of former path prefixes that stay reserved for one group (tenant). When a virtual registry gives
+/// up its prefix, other groups still cannot take it. Beyond this number, the oldest reservation is released.
 const FORMER_MAX: usize = 100;
 
 fn key(prefix: &Prefix) -> &[u8] {
@@ -24,9 +24,9 @@ fn is_in_use(context: &Context<'_>, claim: &PrefixClaim) -> Result<bool, ApplyEr
     Ok(registry.is_some_and(|registry| registry.prefix.as_ref() == Some(&claim.prefix)))
 }
 
-/// The path prefix under which clients address a virtual registry: the explicitly chosen one, or else one derived from
-/// the registry's name. If the prefix is taken, an explicit choice is an error, whereas a derived one results in
-/// `None`.
+/// Determines the path prefix under which clients address a virtual registry. This is the prefix that the user chose,
+/// or else one derived from the registry's name. Fails if a chosen prefix is taken, and returns `None` if a derived one
+/// is taken.
 pub(super) fn choose(context: &Context<'_>, group: &Group, registry: &Registry) -> Result<Option<Prefix>, ApplyError> {
     let first_group = context.rows.scan(Table::Groups, &[], None, 1)?.pop();
     let is_first = first_group.is_none_or(|(key, _)| key == id_key(group.id.0));

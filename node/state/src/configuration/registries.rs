@@ -88,9 +88,9 @@ pub(crate) fn update(context: &mut Context<'_>, update: &UpdateRegistry) -> Resu
     if let Some(warm_up) = &update.warm_up {
         let is_same_list =
             warm_up.as_ref().zip(before.warm_up.as_ref()).is_some_and(|(new, old)| new.has_settings_of(old));
-        // A warm-up downloads a list of images in advance. The result of a run is stored only if the list has not
-        // changed meanwhile, so that a late result does not restore an old list. If a user saves an unchanged list,
-        // nothing is written, which keeps the result of the last run.
+        // `warm_up` holds a list of images to download in advance, and the result of the last run. An update with a
+        // run's result is stored only if the list is unchanged, so that it cannot restore an old list. A user's update
+        // is stored only if the list differs, so that it does not needlessly erase the result.
         let applies = if is_run_result { is_same_list } else { !is_same_list };
         if applies {
             registry.warm_up.clone_from(warm_up);

@@ -1,9 +1,9 @@
-//! Size limits of the configuration. Every gateway reads the whole configuration in one message, so its size is limited, and no
-//! group may use up the space of the others.
+//! Limits the size of the configuration, because every gateway loads all of it in one message. A second limit per group
+//! (tenant) keeps one group from using up the space of the others.
 //!
-//! The size is computed from the rows whenever something grows, and not stored. So it is always correct and the same on every
-//! replica. This only reads the length of each row, while the change itself makes every gateway
-//! read all rows.
+//! The size is not stored, but computed from the rows whenever the configuration grows. So it is always correct, and
+//! the same on every replica. The computation only reads the length of each row, which is cheap compared with the
+//! reload that each change causes on every gateway.
 
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::metadata::refusal::Refusal;
@@ -84,8 +84,8 @@ pub(crate) fn check<R: Record>(
     if size.total + growth > quota.total {
         return Err(Refusal::ConfigurationFull(quota.total).into());
     }
-    // A group may take at most as much space as is still free, so that other groups can still change their
-    // configuration. An admin's quota has `per_group` equal to `total`, and may use all the space.
+    // A group's total size is also limited to the space that is still free, so that some always remains for other
+    // groups. Admins are exempt from that: their quota has `per_group` equal to `total`.
     let free = quota.total - size.total;
     let group_limit = if quota.per_group < quota.total { quota.per_group.min(free) } else { quota.total };
     if group.is_some() && size.group + growth > group_limit {

@@ -46,10 +46,10 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateToken) -> Result<
     Ok(Outcome::TokenCreated(token.id))
 }
 
-/// Replaces the admin token. A token that has been the admin token before is refused. To detect that, each hash is
-/// recorded here when it becomes the admin token, and the record outlives the token.
+/// Replaces the admin token. A former admin token cannot be set again: the hash of every admin token is recorded
+/// permanently, and checked here.
 pub(crate) fn set_admin(context: &mut Context<'_>, hash: TokenHash) -> Result<Outcome, ApplyError> {
-    // The first group has the lowest id, and is never deleted.
+    // The admin token belongs to the first group (tenant). That group has the lowest id, and is never deleted.
     let groups: Vec<Group> = load_all(context.rows, Table::Groups, &[])?;
     let group = groups.first().ok_or(Refusal::NoGroup(GroupId(1)))?.id;
     let tokens: Vec<Token> = load_all(context.rows, Table::Tokens, &[])?;
@@ -91,8 +91,8 @@ pub(crate) fn record_uses(context: &mut Context<'_>, uses: &[TokenUse]) -> Resul
             continue;
         }
         let last_use: Option<LastUse> = load(context.rows, Table::TokenUses, &key)?;
-        // A stored time in the future comes from a wrong clock, and is ignored. Otherwise no use would be recorded
-        // until that time.
+        // The stored time of the token's last use is ignored if it lies in the future, which means that a clock was
+        // wrong. Otherwise it would block all updates until that time.
         let recorded = last_use.map(|last_use| last_use.at).filter(|at| context.counters.now.age_of(*at).is_some());
         if recorded < Some(*used_at) {
             store(context.rows, Table::TokenUses, &key, &LastUse { at: *used_at })?;

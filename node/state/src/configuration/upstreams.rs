@@ -101,8 +101,9 @@ pub(crate) fn update(
     // password again gives another ciphertext.
     let source_changed = before.settings.url != settings.url || !before.settings.is_same_account(settings);
     if source_changed {
-        // The initial configuration may contain upstreams with the same address and account. So duplicates are checked
-        // only if the address or account changes, and such upstreams can still be renamed.
+        // Duplicates are checked only when the address or account changes. The initial configuration may already
+        // contain two upstreams with the same address and account, and it must remain possible to edit their other
+        // settings.
         check_duplicates(context, before.group, Some(id), settings)?;
     }
     check_open_elsewhere(context, &before, settings)?;
@@ -134,9 +135,9 @@ pub(crate) fn update(
     Ok(Outcome::Done)
 }
 
-/// Refuses a change of the upstream's address or account if a registry of another group allows anonymous pulls from it.
-/// An admin has approved that only for the previous address and account, so the change needs an admin too. A new
-/// password for the same account is allowed, and so is removing the account.
+/// Refuses to change the address or account of an upstream that another group (tenant) serves to anonymous clients. An
+/// admin approved that access for the current address and account, so only an admin may change them. Changing the
+/// password or removing the account is always allowed.
 fn check_open_elsewhere(
     context: &Context<'_>,
     before: &Upstream,
@@ -160,9 +161,9 @@ fn check_open_elsewhere(
     Ok(())
 }
 
-/// Replaces the stored password of an upstream after it was re-encrypted with another key. The password itself is
-/// unchanged, so no cache entries are invalidated. The update time changes. An update based on the previous row is
-/// therefore refused, and cannot restore the old ciphertext.
+/// Replaces the stored password of an upstream with the same password encrypted under another key. No cache entries are
+/// invalidated. `updated_at` is advanced, so that a concurrent update is refused instead of restoring the old
+/// ciphertext.
 pub(crate) fn reseal(
     context: &mut Context<'_>,
     id: UpstreamId,
@@ -183,14 +184,14 @@ pub(crate) fn reseal(
     Ok(Outcome::Done)
 }
 
-/// The new `updated_at` of an upstream, which is strictly later than the previous one. Otherwise two changes within one
-/// millisecond would both pass the check of `if_updated_at`.
+/// The next `updated_at` of an upstream, always later than the current one. Updates compare this timestamp to detect
+/// concurrent changes, so it must differ even for two changes within one millisecond.
 fn next_update_time(context: &Context<'_>, upstream: &Upstream) -> Timestamp {
     context.counters.now.max(Timestamp(upstream.updated_at.0.saturating_add(1)))
 }
 
-/// Virtual registries remember which upstream serves each tag. This invalidates those records in all registries that
-/// use the upstream. With another address, account or rules, the upstream may have new tags.
+/// Makes every virtual registry that uses `upstream` forget which of its upstreams serves each tag. This is needed
+/// after the upstream's address, account or rules change, because it may then have other tags.
 fn invalidate_routes(context: &mut Context<'_>, upstream: UpstreamId) -> Result<(), ApplyError> {
     for registry in linked_to(context, upstream)? {
         links::invalidate_routes(context, registry)?;

@@ -8,15 +8,15 @@ use super::content_access;
 use crate::rows::{InvalidKey, Rows, RowsError};
 use crate::table::{self, Table};
 
-/// Limits the check whether a stored blob may be shared: it examines at most this many upstreams, and this many
-/// repositories of each. If none of them allows it, the blob is downloaded again.
+/// Limits the search for an earlier download that allows a stored blob to be reused. At most this many upstreams are
+/// examined, and this many repositories of each. If the search finds nothing, the blob is downloaded again.
 const EXAMINED_MAX: usize = 32;
 
-/// Whether `upstream` could have downloaded a stored blob itself. Some upstream with the same address and account must
-/// have downloaded the digest, and the rules of `upstream` must allow the repository of that download.
+/// Whether `upstream` has proven access to the stored blob `digest`. This requires an earlier download of the blob with
+/// the same address and account, from a repository that the rules of `upstream` allow.
 ///
-/// Only then may the stored blob be used after the upstream merely confirms that it has the digest. Otherwise a
-/// malicious server could obtain private content by confirming every digest.
+/// The stored copy is reused without a download only in that case. Otherwise a user could add a malicious upstream that
+/// claims to have every digest, and read other users' private blobs.
 pub(super) fn could_download(
     rows: &(impl Rows + ?Sized),
     upstream: &Upstream,

@@ -1,7 +1,8 @@
-//! Finds the tags that have pointed to a manifest, so that a cooldown (a minimum age of images) also applies to a pull
-//! by digest.
+//! Finds the tags that have pointed to a manifest. A cooldown rule withholds a tag's new image until it has a minimum
+//! age, and this lookup lets the rule apply to pulls by digest too.
 //!
-//! There is no index: only manifests that are younger than a cooldown are looked up, and gateways remember the result.
+//! The lookup scans the repository instead of using an index, because it is rare: it is needed only for manifests
+//! younger than the cooldown, and gateways cache the result.
 
 use std::collections::BTreeSet;
 
@@ -18,10 +19,11 @@ use crate::table::{self, Table};
 /// The search examines at most this many manifests of a repository, and this many tags. Tags beyond this limit are not
 /// found.
 const ROWS_MAX: usize = 20_000;
-/// Number of rows in one scan. The row of a manifest lists at most some thousand digests.
+/// The number of rows to read in one table scan. It is small, because the row of a manifest can list several thousand
+/// digests.
 const ROWS_AT_ONCE: usize = 100;
-/// The most tags in a response. The earliest seen are kept, because they are the first to be old enough for a cooldown
-/// rule (a minimum age of images).
+/// The maximum number of tags in a response. The tags that were seen first are kept, because the caller checks whether
+/// any tag is old enough for a cooldown rule (a minimum age of images).
 const TAGS_MAX: usize = 100;
 
 pub fn digest_tags(rows: &dyn Rows, query: &DigestTagsQuery) -> Result<DigestTags, RowsError> {

@@ -98,8 +98,8 @@ impl EntryFilter {
         self.search.as_ref().is_none_or(|search| path_contains(entry, kind, search))
     }
 
-    /// How many rows to read in the next scan. A search has to read all rows, whereas an unfiltered list stops one row
-    /// after the requested page.
+    /// How many rows to read in the next table scan. With a filter, it is always a full chunk. Without one, the scan
+    /// only has to reach the end of the requested page, plus one row to detect a next page.
     fn chunk_size(&self, matches: &EntryMatches) -> usize {
         let end = self.skip.saturating_add(self.take as u64).saturating_add(1);
         let left = usize::try_from(end.saturating_sub(matches.count)).unwrap_or(CHUNK_MAX);
@@ -119,8 +119,8 @@ struct EntryMatches {
 }
 
 impl EntryMatches {
-    /// Whether the scan can stop, because the requested page is full and one more match proves that there is a next
-    /// page. Always `false` for a search, which counts all matches.
+    /// Whether the scan can stop early: the requested page is full, and one further entry shows that there is a next
+    /// page. A filtered query never stops early, because it has to count all matches.
     fn is_enough(&self, filter: &EntryFilter) -> bool {
         !filter.selects() && self.count > filter.skip.saturating_add(filter.take as u64)
     }
@@ -213,12 +213,12 @@ fn path_contains(entry: &EntryRef, kind: ContentKind, search: &str) -> bool {
     format!("/{}", entry.relative_path(kind)).to_ascii_lowercase().contains(search)
 }
 
-/// Looks up one cache entry. It also finds invalidated tags. Those are kept only so that no upstream with a lower
-/// priority can deliver the same name.
+/// Looks up one cache entry. The result may be a tag that has been invalidated. Such a tag stays stored to reserve its
+/// name, so that an upstream with a lower priority cannot serve it.
 pub fn entry(rows: &dyn Rows, entry: &EntryRef) -> Result<Option<CachedEntry>, RowsError> {
     let Some(upstream) = upstream(rows, entry.upstream)? else { return Ok(None) };
-    // `ContentKind::Manifest` is used only if the entry is a tag, which always points to a manifest. For a digest, the
-    // kind is taken from the stored row.
+    // The last argument is the kind to report for a tag, which always points to a manifest. For a digest it is ignored,
+    // and the kind is read from the stored row.
     cached(rows, &upstream, entry.clone(), ContentKind::Manifest)
 }
 

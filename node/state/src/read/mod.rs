@@ -57,8 +57,8 @@ pub fn tag(rows: &dyn Rows, key: &TagKey) -> Result<TagView, RowsError> {
     for absence in std::mem::take(&mut route.not_here) {
         let reference = Reference::Tag(key.tag.clone());
         let entry = EntryRef { upstream: absence.upstream, repository: key.repository.clone(), reference };
-        // This upstream once answered that it does not have the tag. That answer is ignored if the tag was deleted from
-        // this upstream's cache afterwards, because the upstream may have received the tag since.
+        // `absence` records that an upstream did not have the tag when it was asked. The record is dropped if the tag
+        // has since been purged from that upstream's cache, so that the upstream is asked again.
         let purge: Option<Purge> = load(rows, Table::Purges, &table::entry_key(&entry))?;
         if purge.is_none_or(|purge| purge.at < absence.asked_at) {
             route.not_here.push(absence);
@@ -68,8 +68,8 @@ pub fn tag(rows: &dyn Rows, key: &TagKey) -> Result<TagView, RowsError> {
     Ok(TagView { route: Some(route), entry })
 }
 
-/// The stored row of a tag at an upstream, even if the upstream's cache was cleared since. For a signature tag that the
-/// upstream does not have, it may be the placeholder [`TagEntry::missing`].
+/// Reads the stored row of a tag for one upstream, even if the upstream's cache has been cleared since. If the tag
+/// names an image signature and the upstream is known not to have it, returns the placeholder [`TagEntry::missing`].
 pub fn tag_entry(
     rows: &dyn Rows,
     id: UpstreamId,

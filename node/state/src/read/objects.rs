@@ -15,8 +15,8 @@ use super::single;
 use crate::rows::{InvalidKey, Rows, RowsError, load};
 use crate::table::{self, Table};
 
-/// The most objects awaiting deletion that one response lists. The limit is exceeded if a single raft command has
-/// marked more for deletion.
+/// The maximum number of objects awaiting deletion that one response lists. A response is longer only if one raft
+/// command has marked more objects than this, because those objects cannot be split across pages.
 const RETIRED_PER_RESPONSE: usize = 8000;
 /// The most rows of `Table::Locations` that are examined for one page of the list of stored objects.
 const OBJECTS_PER_PAGE: usize = 500;
@@ -27,9 +27,9 @@ pub fn storage(rows: &dyn Rows, query: &StorageQuery) -> Result<StorageView, Row
     let region = &query.region;
     let after = table::retired_after(&query.region, query.after);
     let mut limit = RETIRED_PER_RESPONSE;
-    // The objects that await deletion are paged by the raft log index (revision) at which they were marked. So the
-    // objects of one revision must be on one page. The limit is doubled until the scan reaches a second revision or the
-    // end.
+    // A page of objects awaiting deletion starts after a raft log index (revision). So all objects that were marked at
+    // the same revision must fit on one page. The loop doubles the limit until the scan includes a second revision or
+    // reaches the end.
     let found = loop {
         let found = rows.scan(Table::RetiredObjects, &table::region_key(region), Some(&after), limit)?;
         let revision =
@@ -61,7 +61,7 @@ pub fn storage(rows: &dyn Rows, query: &StorageQuery) -> Result<StorageView, Row
 }
 
 pub fn objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, RowsError> {
-    // Keys are (digest, region), so the scan starts after all regions of the digest `query.after`.
+    // The table has one row for each digest and region. The scan starts after the last row of the digest `query.after`.
     let after = query.after.as_ref().map(table::locations_end);
     let found = rows.scan(Table::Locations, &[], after.as_deref(), OBJECTS_PER_PAGE)?;
     let parse = |(key, _): &(Vec<u8>, Vec<u8>)| table::parse_location_key(key).ok_or(InvalidKey(Table::Locations));

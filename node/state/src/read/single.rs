@@ -60,7 +60,7 @@ pub(crate) fn content_access(
     Ok(access.filter(|access| access.upstream_epoch == upstream.epoch))
 }
 
-/// Whether an upstream with this registry address delivered the digest.
+/// Whether the digest has been downloaded from the registry at `base`, through any upstream with that address.
 pub(crate) fn fetched(rows: &(impl Rows + ?Sized), base: &Base, digest: &Digest) -> Result<bool, RowsError> {
     Ok(load::<LastUse>(rows, Table::DigestOrigins, &table::digest_origin_key(base, digest))?.is_some())
 }

@@ -51,9 +51,8 @@ pub fn statistics(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Statistics
     Ok(page)
 }
 
-/// The part of a statistics row's key that narrows the scan to one owner: the group's id, then the virtual registry's
-/// id if the query names a registry. Empty if no group is known from the query or its registry. In the key, these ids
-/// follow the day and the kind of statistic.
+/// The bytes that restrict a scan of statistics to the queried group (tenant) or virtual registry. They consist of the
+/// group's id, followed by the registry's id if the query has one. They are empty if the group is unknown.
 fn owner_prefix(rows: &dyn Rows, query: &StatisticsQuery) -> Result<Vec<u8>, RowsError> {
     let registry: Option<Registry> = load(rows, Table::Registries, &id_key(query.registry()))?;
     let group = query.group.or(registry.map(|registry| registry.group.0));
@@ -93,12 +92,12 @@ struct Sums<'a> {
     span: RangeInclusive<HalfHour>,
     /// The time span that one sum covers, in half hours.
     period: u8,
-    /// The running sums, keyed by encoded labels. Each value has one sum for each period of the current day of the
-    /// scan. If the query asks for totals, it has a single sum.
+    /// The unfinished sums for each encoded set of labels (group, repository, tag and so on). The list has one sum for
+    /// each period, such as an hour, of the day that is being read. It has a single sum if the query asks for totals.
     open: HashMap<Vec<u8>, Vec<Counts>>,
     /// The finished sums, in the order of the response.
     closed: Vec<Sum>,
-    /// The number of rows and half-hour counts that the query has read so far. It stops at a limit.
+    /// The number of rows and half-hour counts read so far. The query ends early when this number reaches a limit.
     scanned: usize,
 }
 
@@ -212,11 +211,13 @@ impl<'a> Sums<'a> {
     }
 }
 
-/// Assigns pulls by digest to the tags that probably caused them. A tag qualifies if it has more lookups than pulls.
-/// `rows` are the counts of one account in one repository on one day. The row without a tag comes first.
+/// Moves pulls that were counted without a tag to the tags that probably caused them.
 ///
-/// A client resolves a tag, and then downloads the manifest by its digest. If a load balancer sends these requests to different
-/// gateways, one counts a lookup and the other a pull without a tag. Several such tags get equal shares, up to their lookups.
+/// A client first looks up a tag, and then downloads the manifest by its digest. If the two requests reach different
+/// gateways, the download is counted without a tag, and the tag has more lookups than pulls. This function divides the
+/// untagged pulls equally among such tags. No tag ends up with more pulls than lookups as a result.
+///
+/// `rows` are the counts of one account in one repository on one day. The row without a tag must come first.
 fn attribute_to_tags(rows: &mut [(Labels<'_>, Counts)]) {
     let [(Labels { tag: "", .. }, by_digest), tags @ ..] = rows else { return };
     let unmatched = |counts: &Counts| counts.tag_lookups.saturating_sub(counts.pulls);

@@ -1,11 +1,11 @@
-//! Adds the counts that gateways report to the statistics.
+//! Stores the usage counts that gateways report.
 //!
-//! Both tables have one row for each day and set of labels. A row of `Table::StatisticsByHalfHour` has the half hours
-//! of its day inside, because with one row per half hour, a query would have to read 48 times as many rows.
+//! Each statistics table has one row for each day and set of labels, such as repository and tag. In
+//! `Table::StatisticsByHalfHour`, that row contains all 48 half hours of the day, so that a query reads fewer rows.
 //!
-//! Clients choose the labels, such as repository names, so each kind of statistic (series) has a limited number of rows
-//! a day. A group may use at most as many rows as are still free. A single group therefore gets at most half, and the
-//! more groups there are, the more equal their shares.
+//! Clients choose some labels, so the number of rows per day is limited for each kind of statistic (series). A group
+//! (tenant) may add a row only while it has fewer rows than remain free. One group can therefore take at most half of
+//! the rows.
 
 use std::collections::BTreeMap;
 
@@ -29,8 +29,8 @@ pub(crate) fn record(context: &mut Context<'_>, rows: &[StatisticsRow]) -> Resul
         let (Some(registry), Ok(series)) = (registry, Series::try_from(row.series)) else { continue };
         let mut half_hour = HalfHour::of(Timestamp(row.start));
         let mut counts = row.counts();
-        // The clock of a gateway may be a little ahead, so tomorrow is accepted. Counts for a later day are moved to
-        // now, because their rows would outlive the retention time.
+        // Counts may be dated tomorrow, because a gateway's clock may be slightly ahead. Counts with an even later date
+        // are recorded at the current time. Otherwise they would be kept for longer than the retention time.
         if half_hour.day() > Day::of(now).after(1) {
             half_hour = HalfHour::of(now);
             counts.last_pulled_at = counts.last_pulled_at.min(now.0);
@@ -55,9 +55,10 @@ pub(crate) fn record(context: &mut Context<'_>, rows: &[StatisticsRow]) -> Resul
     Ok(Outcome::Done)
 }
 
-/// The key of the statistics row with these labels, if that row exists or the daily limit allows another row. Otherwise
-/// the key of a catch-all row. Its only labels are the ids of group, registry and upstream, so clients cannot create
-/// more such rows.
+/// Returns the key of the statistics row that counts with these labels are added to.
+///
+/// If that would be a new row and the daily limit of rows is reached, returns the key of a catch-all row instead. A
+/// catch-all row has no labels that clients choose, such as repository names, so there are only a few such rows.
 fn key_within_limit(
     context: &mut Context<'_>,
     day: Day,

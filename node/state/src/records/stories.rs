@@ -1,8 +1,9 @@
-//! Stores and searches stories: the recorded steps of requests that failed, were slow or met a fault.
+//! Stores and searches stories. A story is the step-by-step record of a request that failed, was slow or met a fault.
 //!
-//! Their space is limited. The stories of one group, cause and outcome are a *series*. If space is short, the largest
-//! series loses its oldest story. So if a client keeps requesting missing tags, it displaces only similar stories of
-//! its own group. Clients without a token have separate series and a separate size limit.
+//! The total size of the stories is limited. Stories with the same group (tenant), cause and outcome form a *series*.
+//! When the limit is exceeded, the oldest story of the largest series is removed. So a client that keeps requesting
+//! missing tags displaces only similar stories of its own group. Stories of clients without a token have their own
+//! series and their own size limit.
 
 use std::collections::BTreeMap;
 
@@ -21,8 +22,9 @@ use crate::{ApplyError, Context};
 /// How many records of failed or slow requests (stories) a search reads into memory at a time.
 const SEARCHED_AT_ONCE: usize = 1000;
 
-/// The common key prefix of similar records of failed or slow requests (stories): those with the same group, cause, use
-/// of a token and outcome. It is also the key under which `Table::StorySpace` tracks their total size.
+/// The key prefix that groups similar records of failed or slow requests (stories). It consists of the tenant's id, the
+/// cause, whether the client had a token, and whether the request failed. `Table::StorySpace` stores the total size of
+/// these records under the same key.
 fn series_key(story: &Story) -> Vec<u8> {
     let group = id_key(story.group.map_or(0, |group| group.0));
     [&group, story.cause.name().as_bytes(), &[0, story.has_token().into(), story.has_failed.into()]].concat()
@@ -47,8 +49,8 @@ pub(crate) fn record(context: &mut Context<'_>, stories: &[Story]) -> Result<Out
         spaces.insert(series, StorySpace::decode(&space)?.bytes);
     }
     for story in stories {
-        // A time in the future comes from a wrong clock, and is replaced by the current time. Otherwise this record of
-        // a request would stay the newest result of every search.
+        // A time in the future comes from a wrong clock, so the current time is stored instead. Searches list the
+        // newest requests first, and this request would otherwise stay at the top.
         let at = if story.at.since(now) > CLOCK_TOLERANCE { now } else { story.at };
         let story = Story { at, ..story.clone() };
         let key = story_key(&story);

@@ -1,9 +1,9 @@
-//! Evicts images when the store of a region is too full, or when they exceed an age limit. Also decides which images
-//! are protected from eviction.
+//! Evicts images when the object store of a region is too full, or when they exceed an age limit. Also decides which
+//! images are protected from eviction.
 //!
-//! Objects are selected in the order of their last use, while the raft command is applied. A use of a manifest counts
-//! as a use of its layers too, so the manifest comes first in that order. Evicting it also removes the content that no
-//! other image of its repository references.
+//! The state machine selects the objects while it applies the raft command, least recently used first. Using a manifest
+//! also counts as using its layers, so a manifest is selected before its layers. Evicting a manifest also removes its
+//! layers, unless another image of the repository references them.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -29,11 +29,12 @@ use crate::{ApplyError, Context, read};
 /// The most cache entries and stored objects that one raft command of an eviction examines or removes. The limit lets
 /// other commands be applied in between.
 const EVICTION_STEP: usize = 1000;
-/// An eviction reports removed cache entries to the gateways. One raft command ends once it has this many to report.
-/// This keeps each change event small, because nodes keep thousands of them in memory.
+/// A raft command stops evicting once it has this many removed cache entries to report to the gateways. The report is
+/// one change event. Events must be small, because nodes keep thousands of them in memory.
 const ANNOUNCED_MAX: usize = 50;
-/// Limits the search for layers that can be evicted together with an image. The search reads at most this many digests
-/// from the repository's manifests. In a larger repository, each layer is evicted separately, by its own last use.
+/// The maximum number of digests that are read from a repository's manifests to find the layers that only one image
+/// uses. Those layers are evicted together with the image. If a repository has more digests, its layers are evicted one
+/// by one instead.
 const CONTENT_MAX: usize = 50_000;
 
 /// Evicts the least recently used objects of a region until the remaining ones take at most `eviction.live_bytes`.
@@ -72,8 +73,8 @@ pub(crate) fn evict_unused(
     Ok(Outcome::Evicted(evicted))
 }
 
-/// Evicts one batch of objects in the given order. Returns what was evicted, and when the last evicted object was last
-/// used. That time ignores prefetched objects that no client has read.
+/// Evicts one batch of objects in the given order. Returns the totals of the batch, and the last-use time of the final
+/// object that it evicted. Prefetched objects that no client has read do not affect that time.
 fn evict_in_order(
     context: &mut Context<'_>,
     mut order: EvictionOrder,
@@ -111,8 +112,8 @@ fn evict_in_order(
     Ok((Evicted { objects, bytes, is_complete }, step.evicted))
 }
 
-/// Finds another group (tenant) that would keep the object. That group must have used the object, and its share of the
-/// store or its age limit must let the object stay.
+/// Finds another group (tenant) that can take over the object, so that it need not be evicted. The group must have used
+/// the object. The object must also fit into that group's share of the store, or be within its age limit.
 fn other_user(
     context: &Context<'_>,
     order: &EvictionOrder,
@@ -134,7 +135,7 @@ fn other_user(
 
 /// The state of one raft command of an eviction, which removes a limited batch of objects.
 struct Step<'a> {
-    /// The patterns of images that are never evicted, each with an upstream to which it applies.
+    /// The patterns of images that are protected from eviction, each paired with an upstream to which it applies.
     protected: &'a [(UpstreamId, ProtectedImages)],
     /// The virtual registries that have rules. A rule that pins a tag to a digest, or holds back newer digests, also
     /// protects images from eviction.
@@ -146,24 +147,24 @@ struct Step<'a> {
     read: usize,
     /// The number of entries and objects that were examined or removed.
     work: usize,
-    /// Whether this batch has moved objects in the eviction order, by marking them as protected or by assigning them to
-    /// another group's share of the store. If so, another batch may find more to evict.
+    /// Whether this batch has spared an object by moving it in the eviction order, for example by marking it as
+    /// protected. The batch may have missed the object at its new position, so another batch must run.
     has_moved: bool,
     /// When the most recently evicted object was last used. Prefetched objects that no client has read are ignored.
     evicted: Option<Timestamp>,
-    /// The removed cache entries whose object stays stored, because another image uses it. These are reported to the
-    /// gateways explicitly. Gateways learn of the other removed entries from the list of objects to delete.
+    /// The removed cache entries that must be reported to the gateways. An entry is listed only if its object stays in
+    /// the store for another image. If the object is deleted too, gateways find it in the list of objects to delete.
     removed: Vec<EntryRef>,
 }
 
 struct Repository {
     images: RepositoryImages,
-    /// The digests of all images that are protected from eviction. This includes the same repository at the other
-    /// upstreams of the same virtual registries, because a virtual registry may serve a layer from any of its
-    /// upstreams.
+    /// The digests of the repository's manifests and layers that are protected from eviction. A virtual registry may
+    /// serve a layer from any of its upstreams. So the set also covers the repository of the same name at every
+    /// upstream that shares a virtual registry with this one.
     protected: HashSet<Digest>,
-    /// Whether the whole repository is protected from eviction, because it has too many tags or manifests to find out
-    /// which content the protected images use.
+    /// Whether all content of the repository is treated as protected from eviction. This is the fallback for a
+    /// repository that is too large to determine which layers its protected images use.
     is_protected: bool,
 }
 
@@ -187,9 +188,11 @@ impl<'a> Step<'a> {
         Ok(true)
     }
 
-    /// Evicts one object. An object of a protected image is only marked as protected. An object that another group has
-    /// used and would keep is assigned to that group. Returns `false` if the work limit of this raft command is
-    /// reached, so that the next command has to continue with the object.
+    /// Evicts one object, unless it is spared. If the object belongs to a protected image, it is marked as protected
+    /// instead. If another group (tenant) has used the object and may keep it, it is moved to that group instead.
+    ///
+    /// Returns `false` if this raft command has reached its work limit. The next command then continues with the
+    /// object.
     fn evict(
         &mut self,
         context: &mut Context<'_>,
@@ -216,8 +219,8 @@ impl<'a> Step<'a> {
             return Ok(true);
         }
         let is_last_copy = read::locations(context.rows, digest)?.len() == 1;
-        // The last stored copy is kept if the image was used recently in any region. Clients in another region may only
-        // check the tag, because they already have the layers, so their region stores no copy.
+        // An age limit does not evict the only copy of an image if any region has used the image recently. A region can
+        // use an image without storing a copy: its clients may already have the layers, and only check the tag.
         if is_last_copy
             && let Goal::Age { unused_since, .. } = order.goal
             && let used = last_used::recorded_anywhere(context, &references)?
@@ -336,9 +339,10 @@ impl<'a> Step<'a> {
         Ok(content)
     }
 
-    /// Removes `references`, the cache entries that refer to an evicted object. For a manifest, also removes its
-    /// content, unless another image references that content or it was used on its own. Returns `false` if entries may
-    /// be left, because the work limit of one raft command was reached.
+    /// Removes the cache entries `references`, which refer to an evicted object. If the object is a manifest, its
+    /// layers are removed too, except those that are shared, protected or used independently of the manifest.
+    ///
+    /// Returns `false` if the work limit of the raft command was reached, so that entries may remain.
     fn remove_images(&mut self, context: &mut Context<'_>, references: &[EntryRef]) -> Result<bool, ApplyError> {
         let before = self.work;
         for entry in references {
@@ -357,8 +361,8 @@ impl<'a> Step<'a> {
             }
             self.remove(context, entry)?;
         }
-        // If `references` was cut off at its limit, more entries may be left: a base layer can be in that many
-        // repositories.
+        // The caller reads at most `EVICTION_STEP` references. If it got that many, there may be more, as with a base
+        // layer that thousands of repositories share.
         Ok(references.len() < EVICTION_STEP)
     }
 

@@ -1,19 +1,20 @@
-//! Decides the order in which a region's objects are evicted, and each group's part of the store.
+//! Decides the order in which a region's objects are evicted, and each group's share of the store.
 //!
-//! The groups (tenants) have equal parts of the store, and may also take what the others leave unused. An object is
-//! charged to the group that pulled it first. If space is needed, objects are evicted in the order of their last use,
-//! except for these:
+//! The groups (tenants) have equal shares, and may also use the space that other groups leave free. An object is
+//! charged to the group that pulled it first. If space is needed, the least recently used objects are evicted first.
+//! Two kinds of object are spared while their group stays within its share:
 //!
-//! - what was used within [`EVICTION_GRACE`], while its group takes no more than its part;
-//! - protected images, while their group takes no more than its part, or is the only one.
+//! - objects that were used within [`EVICTION_GRACE`];
+//! - protected images. If there is only one group, these are always spared.
 //!
-//! Prefetched layers that no client has read are evicted first, as far as they take more than a tenth of the store.
-//! That tenth is divided among the groups in the same way.
+//! Prefetched layers that no client has read may take a tenth of the store, which is divided among the groups in the
+//! same way. Any excess is evicted before all other objects.
 //!
-//! A group's age limit evicts its objects in the same order. It spares protected images. It also spares an object if
-//! another group has used it and would keep it for longer.
+//! A group can also set an age limit, which evicts its unused objects even if there is enough space. The age limit
+//! spares protected images, and objects that another group has used and would keep for longer.
 //!
-//! Invariants: each live object has one row in [`Table::EvictionOrder`]; [`Table::GroupUsage`] is the sum of a group's objects.
+//! Invariants: Each object in use has one row in [`Table::EvictionOrder`]. [`Table::GroupUsage`] holds the total size
+//! of each group's objects.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -29,14 +30,14 @@ use crate::rows::{InvalidKey, load, load_all, store};
 use crate::table::{self, QueueKind, Table};
 use crate::{ApplyError, Context};
 
-/// How long an unused object is safe from eviction while its group stays within its share of the store. Without this
-/// limit, the images of past projects would take most of a store with many groups.
+/// For how long after its last use an object is safe from eviction, provided that its group (tenant) stays within its
+/// share of the store. The time is limited so that idle groups do not fill their shares with old images for ever.
 const EVICTION_GRACE: Duration = Duration::from_hours(7 * 24);
-/// Limits the space for prefetched layers that no client has read yet. Above a tenth of the store, they are the first
-/// to be evicted. They need some room even in a full store, because clients usually request them within seconds.
+/// Prefetched layers that no client has read may take a tenth of the store. Any excess is evicted before all other
+/// objects. Such layers get this allowance even in a full store, because clients usually request them within seconds.
 const UNREAD_DIVISOR: u64 = 10;
-/// Number of objects of a group that are read in one scan. The first scan reads only one, because most groups lose no
-/// object in an eviction step.
+/// How many eviction candidates of a group (tenant) are read from the table at a time. The first read fetches only one,
+/// because a batch of evictions usually takes nothing from most groups.
 const PAGE: usize = 100;
 
 /// Updates the position of an object in the eviction order, and the space that its group takes. `before` is `None` for
@@ -121,8 +122,8 @@ fn parse(key: &[u8]) -> Result<(EvictionPosition, Digest), InvalidKey> {
     table::parse_eviction_key(key).ok_or(InvalidKey(Table::EvictionOrder))
 }
 
-/// A cursor over objects of one group, least recently used first. Each group has two queues: one for prefetched objects
-/// that no client has read, and one for all others.
+/// A cursor over one eviction queue, least recently used object first. Each group (tenant) has two queues: one for
+/// prefetched objects that no client has read, and one for all other objects.
 struct Queue {
     group: GroupId,
     prefix: Vec<u8>,
@@ -170,8 +171,8 @@ pub(super) enum Goal {
     /// Evicts the objects that were last used before `unused_since`.
     Age {
         unused_since: Timestamp,
-        /// The cut-off time of each group that has an age limit. The group keeps no object that was last used before
-        /// it.
+        /// The cut-off time of each group (tenant) that has an age limit. Objects last used before this time are too
+        /// old for that group.
         limits: BTreeMap<GroupId, Timestamp>,
     },
 }
@@ -254,8 +255,8 @@ impl EvictionOrder {
     ) -> Result<bool, ApplyError> {
         Ok(match &self.goal {
             Goal::Age { limits, .. } => limits.get(&group).is_none_or(|since| object.last_used >= *since),
-            // A prefetched object that no client has read is never moved to another group, because two groups could
-            // pass it back and forth for ever.
+            // Returns `false` for a prefetched object that no client has read. Otherwise evictions could move such an
+            // object back and forth between two groups for ever.
             Goal::Space { part, kept_since, .. } => {
                 !object.is_unread
                     && object.position() >= EvictionPosition::used_at(*kept_since)
@@ -270,7 +271,7 @@ impl EvictionOrder {
     }
 }
 
-/// Takes the least recently used object that `may_evict` accepts from the heads of all queues.
+/// Compares the first objects of all queues, and takes the least recently used one for which `may_evict` is true.
 fn next_of(
     queues: &mut Vec<Queue>,
     context: &Context<'_>,
@@ -289,7 +290,8 @@ fn next_of(
         let Some((index, key)) = first else { return Ok(None) };
         let queue = &mut queues[index];
         let (position, digest) = parse(&key)?;
-        // The buffered key is outdated: the object was removed with its image, or is charged to another group by now.
+        // The key was read ahead, and its row has been deleted since. Either the object was evicted together with its
+        // manifest, or it was moved to the queue of another group.
         if context.rows.get(Table::EvictionOrder, &[&*queue.prefix, &*key].concat())?.is_none() {
             queue.keys.pop_front();
             continue;

@@ -1,13 +1,15 @@
 //! Tracks the objects in each region's store and the space that they take. An object is either in use (live) or awaits
-//! deletion (retired).
+//! deletion by a gateway (retired).
 //!
-//! An object is live while [`Table::Locations`] names it. It is retired when the last repository loses access to its digest, when
-//! another object replaces it, when it is evicted, or when its record comes too late. Gateways delete retired objects.
+//! An object is live while it has a row in [`Table::Locations`]. It is retired when it is evicted or replaced, or when
+//! no repository may serve its digest any longer. A new object is retired at once if its download has become obsolete.
 //!
-//! Invariants: Each record that lets a repository serve a digest has a row in `Table::References`. Each location has a
-//! row in [`Table::Objects`] and a place in the [eviction order](super::eviction_order). A manifest comes before its
-//! content in that order, so that whole images are evicted. The exceptions are protected manifests, and content that no
-//! client has read. [`Table::StoreUsage`] is the sum of the rows.
+//! Invariants: If a repository may serve a digest, `Table::References` has a row for the pair. Each live object has a
+//! row in [`Table::Objects`] and a place in the [eviction order](super::eviction_order). [`Table::StoreUsage`] holds
+//! the totals of the live and the retired objects.
+//!
+//! A manifest precedes its layers in the eviction order, so that whole images are evicted. This does not hold for
+//! protected manifests, or for layers that no client has read.
 
 use std::time::Duration;
 
@@ -29,8 +31,9 @@ use crate::{ApplyError, Context, read};
 /// A download updates the last use of a blob, and with it the eviction order, only if the recorded time is at least
 /// this old. For a popular blob, that saves three row writes on most downloads.
 const DOWNLOAD_PRECISION: Duration = Duration::from_mins(1);
-/// The use of a popular image is recorded this many times within the time that the store keeps an unused image. If uses
-/// were recorded too rarely, images in use would look unused, and be evicted.
+/// Sets how often the last-use time of a popular image is updated. For example, if the store evicts images after 4
+/// unused hours, the time is updated every 4 / 16 hours. With rarer updates, an image in use could look unused and be
+/// evicted.
 const USES_UNTIL_EVICTION: u32 = 16;
 
 /// Records a downloaded object as the stored copy of its digest in its region. If the region already has a copy, the
@@ -52,8 +55,8 @@ pub(crate) fn record(
             return Ok(live);
         }
         Some(replaced) => {
-            // The new object replaces a damaged one, and another group (tenant) may have downloaded it. It still counts
-            // towards the storage share of the group that had the damaged one.
+            // The new object replaces a damaged copy. Its size is charged to the same group (tenant) as that copy, even
+            // if another group has downloaded the replacement.
             group = stored(context, region, &object.digest)?.map_or(group, |object| object.group);
             retire_live(context, region, &replaced)?;
         }
@@ -150,8 +153,8 @@ pub(super) fn change_group(
     replace(context, region, digest, object, StoredObject { group, ..object })
 }
 
-/// The minimum time between two recorded uses of an image. The sooner the store evicts unused images, the shorter this
-/// interval is.
+/// The minimum time between two updates of an image's last-use time. It is a fraction of the time for which unused
+/// images currently survive in the store, so that an image in use never looks old enough to evict.
 pub(crate) fn use_interval(context: &Context<'_>, region: &RegionId) -> Result<Duration, ApplyError> {
     let Some(until) = usage(context, region)?.evicted_until else { return Ok(limits::LAST_USED_INTERVAL) };
     let kept = context.counters.now.since(until);
@@ -167,7 +170,8 @@ pub(crate) fn last_used(
     Ok(stored(context, region, digest)?.map(|object| object.last_used))
 }
 
-/// Records a use of an object in a region: of a manifest, or of content together with its manifest.
+/// Advances the last-use time of an object in a region to `at`. This is called for a manifest, and for the layers that
+/// are used through it.
 pub(crate) fn record_use(
     context: &mut Context<'_>,
     region: &RegionId,
@@ -223,8 +227,8 @@ pub(super) fn protect(
     digest: &Digest,
     object: StoredObject,
 ) -> Result<(), ApplyError> {
-    // `is_unread` marks prefetched objects that no client has read, which are evicted first. It is cleared, because a
-    // protected object must come after all other objects of its group.
+    // `is_unread` is cleared as well. Objects with that flag (prefetched, but never read) are evicted first, whereas a
+    // protected object must be evicted last.
     let protected_position = Some(EvictionPosition::protected(object.last_used));
     replace(context, region, digest, object, StoredObject { protected_position, is_unread: false, ..object })
 }
@@ -245,8 +249,8 @@ pub(super) fn forget_protected(
     Ok(protected.len())
 }
 
-/// Advances `evicted_until`: the most recent last-use time among all evicted objects. It shows how long unused images
-/// stay in the store.
+/// Records that an object last used at `last_used` was evicted. `evicted_until` keeps the latest such time, so its age
+/// shows how long unused images survive in the store.
 pub(super) fn record_evicted(
     context: &mut Context<'_>,
     region: &RegionId,

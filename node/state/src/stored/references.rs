@@ -52,8 +52,8 @@ pub(crate) fn remove(
     Ok(())
 }
 
-/// If a stored object's group (tenant) no longer uses it, moves the object to the storage share of a group that does.
-/// `removed` is the upstream whose reference to the object was just removed.
+/// Charges a stored object to another group (tenant) that uses it, if its current group no longer does. This is called
+/// after the upstream `removed` has dropped its reference to the object.
 fn find_group(
     context: &mut Context<'_>,
     region: &RegionId,

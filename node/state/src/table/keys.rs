@@ -228,8 +228,8 @@ pub fn indexed_prefix(upstream: UpstreamId, epoch: Epoch) -> Vec<u8> {
     Key::default().id(upstream.0).id(epoch.0).0
 }
 
-/// The start key for a scan of `Table::Indexed`. The scan lists the upstream's cache entries that were created at `at`
-/// or earlier. That table is sorted newest first, so the scan skips all newer entries.
+/// The key at which a scan of `Table::Indexed` starts, to list an upstream's cache entries created at `at` or earlier.
+/// The time is inverted, because the table is sorted newest first.
 pub fn indexed_since(upstream: UpstreamId, epoch: Epoch, at: Timestamp) -> Vec<u8> {
     Key(indexed_prefix(upstream, epoch)).id(u64::MAX - at.0).0
 }
@@ -240,7 +240,7 @@ pub fn indexed_key(epoch: Epoch, created_at: Timestamp, entry: &EntryRef) -> Vec
     Key(indexed_since(*upstream, epoch, created_at)).text(repository.as_str()).reference(reference).0
 }
 
-/// Splits a key into its parts. `None` if the key has another form.
+/// A cursor that parses a key part by part. Its methods return `None` if the key does not have the expected form.
 struct Parts<'a>(&'a [u8]);
 
 impl<'a> Parts<'a> {

@@ -5,8 +5,8 @@ use roadstead_proto::records::statistics::Series;
 
 use super::keys::id_key;
 
-/// The byte that marks the key of a row counter. Such a counter holds the number of statistics rows of one day. Other
-/// keys have the kind of statistic (`Series`) in this position, so the two never collide.
+/// Marks a key whose value is the number of statistics rows of a day, and not a statistic. The byte follows the day in
+/// the key. Ordinary keys have a `Series` number there, which is never 255.
 const ROW_COUNT: u8 = u8::MAX;
 
 /// The common key prefix of all rows of one kind of statistic (series) on one day.

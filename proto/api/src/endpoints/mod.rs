@@ -31,8 +31,11 @@ pub const JSON_LINES: &str = "application/x-ndjson";
 /// and the digest or tag.
 const ENTRY_ID_MAX: usize = 1024;
 
-/// An endpoint of the API. The type parameters are the ID in its path, the fields of its request, and its response.
-/// `Id` and `Fields` are `()` if the endpoint has none, or once their values have been set.
+/// An endpoint of the API. `Id` is the type of the ID in its path, `Fields` the type of its request, and `Response` the
+/// type of its response.
+///
+/// `Id` and `Fields` describe what the caller still has to supply. For example, setting the ID returns an endpoint
+/// whose `Id` is `()`.
 #[derive(Debug)]
 #[must_use]
 pub struct Endpoint<Id, Fields, Response> {
@@ -134,7 +137,8 @@ impl<Id, Fields: JsonSchema, Response: JsonSchema> Endpoint<Id, Fields, Response
             path,
             summary,
             role: Role::Reader,
-            // `Fields` is `()`, the only zero-sized type used here, if the endpoint takes no fields.
+            // An endpoint without request fields has `Fields = ()`. The size identifies that case, because no other
+            // request type is zero-sized.
             request: if size_of::<Fields>() == 0 { None } else { Some(schema_of::<Fields>) },
             required: &[],
             paginated: false,
@@ -313,7 +317,8 @@ impl Operation {
         } else if self.path.contains("{*id}") {
             json!({ "type": "string", "maxLength": ENTRY_ID_MAX, "description": "The `id` of the entry in the list." })
         } else if self.path.contains("{id}") {
-            // The example is 1, because the first start creates objects with that ID, so a sample call succeeds.
+            // The example ID is 1, because a new server creates its initial objects with that ID. A request that copies
+            // the example therefore finds an object.
             json!({ "type": "integer", "minimum": 0, "maximum": i64::MAX, "examples": [1], "description": "The ID." })
         } else {
             return None;

@@ -165,8 +165,8 @@ impl AuditRow {
                 (401 | 403, _) => "denied".to_owned(),
                 (status, _) if pull.has_failed() => format!("{status}, failed"),
                 (_, Some(pull)) => format!("from {}", pull.upstream.as_deref().unwrap_or("an upstream")),
-                // The text names the upstream because the audit record has no registry host. Only the upstream
-                // distinguishes `dhi.io/python` from Docker Hub's `python`.
+                // The text names the upstream, because audit records store image names without a host. Without the
+                // upstream, a reader could not tell `dhi.io/python` from Docker Hub's `python`.
                 (_, None) if let Some(upstream) = &pull.upstream => format!("from the cache of {upstream}"),
                 (_, None) => "from the cache".to_owned(),
             },

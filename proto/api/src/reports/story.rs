@@ -121,7 +121,8 @@ pub struct Step {
 }
 
 impl Step {
-    /// Converts a predicted step, which has no time and no internal details.
+    /// Converts a step of a predicted pull to its API form. The pull has not happened, so `after_ms` and `detail` are
+    /// `None`.
     pub fn foreseen(step: domain::Step) -> Self {
         Self { after_ms: None, text: step.text, detail: None, cause: step.cause.map(Into::into) }
     }

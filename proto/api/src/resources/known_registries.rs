@@ -14,8 +14,8 @@ pub struct KnownRegistry {
     /// The registry's URL. For a cloud registry this is only an example, because each customer has its own address.
     pub url: &'static str,
     pub auth: AuthMethod,
-    /// Texts for forms: the registry's terms for the user name and the password, and a hint on when they are needed.
-    /// `None` if the registry has no accounts.
+    /// Three texts for the web form: the label of the user name field, the label of the password field, and a hint on
+    /// when credentials are needed. `None` if the registry has no accounts.
     pub credentials: Option<[&'static str; 3]>,
     /// The label of the form field for `auth_as`, which names the cloud role or service account to act as.
     pub acts_as: Option<&'static str>,

@@ -193,8 +193,8 @@ impl RegistryUpstream {
     }
 }
 
-/// The start of the error for a mirror request whose `?ns=` names a registry that no upstream serves. The value of `ns`
-/// follows. Clients of the API search audit records for this text.
+/// The start of the error message for a request that names a registry host (in `?ns=`) for which there is no upstream.
+/// The host is appended. API clients search the audit log for this text.
 pub const UNKNOWN_NAMESPACE: &str = "no upstream of the registry stands for ";
 /// Appended to the error that begins with `UNKNOWN_NAMESPACE` if the request's path names no virtual registry.
 pub const WITHOUT_PATH: &str = ", and the path names no registry";
@@ -202,8 +202,9 @@ pub const WITHOUT_PATH: &str = ", and the path names no registry";
 /// The error message for an image name with a registry host, if no upstream of the virtual registry serves that host.
 pub fn unknown_host(host: &Namespace, registry: u64) -> String {
     let word = shell_word(host);
-    // `upstream add` has suitable settings for a known registry. Any other needs `--host-only`, so that it does not
-    // compete with the existing upstream for names without a host.
+    // The message suggests a command that adds an upstream. For a well-known registry, the command has suitable
+    // defaults. For any other, it needs `--host-only`, or the new upstream would also be asked for image names without
+    // a host.
     let option = if super::KnownRegistry::find(host.as_str()).is_some() { "" } else { " --host-only true" };
     format!(
         "{UNKNOWN_NAMESPACE}{host}: add it with `roadstead upstream add {word} --registry {registry}{option}`, or mark a \

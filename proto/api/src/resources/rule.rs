@@ -147,14 +147,17 @@ impl Rule {
         domain::Rule::parse(self.effect.into(), &fields)
     }
 
-    /// The rule in `rules` that adding `new` would replace, because both decide the same question for the same clients.
+    /// Finds the rule in `rules` that `new` would replace if it were added. For example, `deny nginx` replaces `allow
+    /// nginx`.
     pub fn displaced<'a>(rules: &'a [Self], new: &domain::Rule) -> Option<&'a Self> {
         rules.iter().find(|rule| rule.to_domain().is_ok_and(|rule| rule.has_subject_of(new)))
     }
 
-    /// Whether this is a `pin` or `release` rule that no rule in `declared` supersedes. `declared` holds the rules of a
-    /// configuration file. Operators add such rules by hand during an incident, so the next run of `roadstead apply` or
-    /// Terraform must not remove them.
+    /// Whether this rule must be kept although a configuration file does not list it. `declared` holds the rules of
+    /// that file.
+    ///
+    /// Operators add `pin` and `release` rules by hand during an incident, and the next run of `roadstead apply` or
+    /// Terraform must not remove them. So such a rule is kept unless a rule in `declared` replaces it.
     pub fn is_manual_beside(&self, declared: &[Self]) -> bool {
         let Some(rule) = self.to_domain().ok().filter(|_| matches!(self.effect, Effect::Pin | Effect::Release)) else {
             return false;
@@ -173,6 +176,6 @@ impl fmt::Display for Rule {
     }
 }
 
-/// In the statistics of refused pulls, this text precedes a rule of a registry, to distinguish it from a rule of an
-/// upstream.
+/// The prefix that marks a rule of a virtual registry in the statistics of refused pulls. Rules of an upstream are
+/// recorded without it.
 pub const REFUSED_BY_REGISTRY: &str = "of the registry: ";

@@ -194,9 +194,9 @@ impl UpstreamSpec {
             Some(existing) => existing.naming()?,
             None => serde_json::from_value::<FullUpstream>(self.stored().ok()?).ok()?.naming()?,
         };
-        // Ranks how well an upstream matches a registry host, as the gateway does: by the registry that it mirrors
-        // (`stands_for`) first, then by its name, then by its URL. Upstreams of other groups rank last, so they are not
-        // considered here.
+        // Ranks an upstream for a registry host in the same way as the gateway. The best match is the host that the
+        // upstream mirrors (`stands_for`), followed by the upstream's name, and then its URL. The gateway ranks
+        // upstreams of other groups last, so the code below ignores them.
         let rank = |one: &UpstreamSettings, host: &Namespace| {
             let hosts = [one.stands_for.clone(), Namespace::host(&one.name).ok(), one.url.namespace()];
             hosts.iter().position(|own| own.as_ref().is_some_and(|own| own.is_same_registry(host)))
@@ -219,8 +219,8 @@ impl UpstreamSpec {
         })
     }
 
-    /// The settings of this specification that differ both from their defaults and from `existing`. They are lost if
-    /// `existing` is used instead of a new upstream.
+    /// The names of the settings that would be lost if the upstream `existing` were reused instead of creating this
+    /// one. A setting is listed if its value here is neither the default nor the value in `existing`.
     pub fn differences(&self, existing: &FullUpstream) -> Vec<&'static str> {
         let (new, reported) = (self.stored().unwrap_or_default(), json!(existing));
         let differs = |field: &&spec::Field| ![&field.default, &reported[&field.name]].contains(&&new[&field.name]);
@@ -240,10 +240,10 @@ impl UpstreamSpec {
 #[derive(Debug)]
 pub struct HostConflict<'a> {
     pub host: Namespace,
-    /// The existing upstream, which keeps getting the image names with this host.
+    /// The existing upstream, which would continue to serve all image names that begin with `host`.
     pub upstream: &'a FullUpstream,
-    /// Whether the new upstream would never be asked at all: it only serves image names that contain one of its hosts,
-    /// and existing upstreams get all of those.
+    /// Whether the new upstream would never be used. This happens if it is restricted to image names with certain
+    /// hosts, and existing upstreams take precedence for all of those hosts.
     pub is_never_asked: bool,
 }
 

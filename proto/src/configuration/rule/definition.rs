@@ -62,8 +62,9 @@ pub struct Rule {
     pub digest: Option<Digest>,
     /// How long a `cooldown` rule holds a new digest back; at most [`limits::COOLDOWN_MAX`]. `None` for other effects.
     pub delay: Option<Duration>,
-    /// For a `cooldown` rule, which delays new digests: whether the pull is refused if there is no older digest to
-    /// serve instead. That concerns the first digest of a tag, and digests without a tag.
+    /// Decides what a `cooldown` rule does if a digest is too new and there is no older one to serve instead. If
+    /// `true`, the pull is refused. Otherwise the new digest is served. This affects the first digest of a tag, and
+    /// digests without a tag.
     pub strict: bool,
 }
 
@@ -122,8 +123,8 @@ impl Effect {
         }
     }
 
-    /// Whether rules with these two effects exclude each other, so that only the most specific matching one applies.
-    /// `allow`, `deny` and `replace` compete with each other. Every other effect competes only with itself.
+    /// Whether a rule with this effect can override a rule with the effect `other`, or be overridden by it. `allow`,
+    /// `deny` and `replace` rules can override each other. Any other rule can only override rules with the same effect.
     pub(super) fn competes_with(self, other: Self) -> bool {
         let is_about_name = |effect| matches!(effect, Self::Allow | Self::Deny | Self::Replace);
         self == other || (is_about_name(self) && is_about_name(other))
@@ -255,11 +256,11 @@ impl Rule {
         self.until.is_some_and(|until| until <= now)
     }
 
-    /// Whether both rules decide the same question for the same images and clients, so that a list needs only one of
-    /// them.
+    /// Whether a list needs only one of the two rules, such as `allow nginx` and `deny nginx`. Such rules cover the
+    /// same images and clients, and one would always override the other.
     ///
-    /// A rule with an end date does not duplicate one without: it is a temporary exception, after which the other rule
-    /// applies again. Two pins of one tag are duplicates whatever their dates are.
+    /// A rule with an end date can coexist with a rule without one, because it is a temporary exception. Two `pin`
+    /// rules for the same tag and clients never coexist, whatever their dates are.
     pub fn has_subject_of(&self, other: &Self) -> bool {
         self.effect.competes_with(other.effect)
             && (&self.image, &self.tag, &self.teams) == (&other.image, &other.tag, &other.teams)

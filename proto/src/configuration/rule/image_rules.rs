@@ -51,8 +51,9 @@ pub struct Held<'a> {
 }
 
 impl<'a> Choice<'a> {
-    /// The warning to send to the client, if the tag is pinned, or if the served digest is newer than a `cooldown`
-    /// rule's minimum age. There is no warning if such a rule simply serves an older digest.
+    /// The warning for the client, if any. A client is warned if the tag is pinned, or if it gets a digest that has not
+    /// reached the minimum age of a `cooldown` rule. It is not warned if it gets an older digest in place of one that
+    /// is too new.
     pub fn notice(&self) -> Option<&'a Notice> {
         (self.is_young || self.rule.rule.effect == Effect::Pin).then_some(&self.rule.notice)
     }
@@ -70,8 +71,11 @@ fn input(tag: Option<&Tag>) -> Option<PatternInput<'_>> {
 }
 
 impl ImageRules {
-    /// Selects the rules that apply to a client. No rule matches until `with_name` adds a repository. `account` returns
-    /// the client's label, such as `job:shop/checkout`, and is called only if a rule names teams.
+    /// Selects the rules that apply to a client. Call `with_name` on the result to add the requested repository; until
+    /// then, no rule matches.
+    ///
+    /// `account` returns the client's identity, such as `job:shop/checkout`. It is called only if some rule is limited
+    /// to certain teams.
     pub fn of_client(rules: &RegistryRules, account: impl FnOnce() -> String, now: Timestamp) -> Self {
         let has_teams = rules.by_precedence().iter().any(|one| !one.rule.teams.is_empty());
         let account = if has_teams { account() } else { String::new() };
@@ -96,8 +100,8 @@ impl ImageRules {
         self
     }
 
-    /// The rules for a replacement image. A `replace` rule has substituted `repository` for the requested repository.
-    /// `replace` rules are left out, so that replacements cannot form a loop.
+    /// Selects the rules for `repository`, which a `replace` rule serves instead of the requested repository. The
+    /// result contains no `replace` rules, so that replacements cannot form a loop.
     #[must_use]
     pub fn of_replacement(&self, repository: &RepositoryName) -> Self {
         let of_client = self.of_client & select(&self.rules, |one| one.rule.effect != Effect::Replace);
@@ -134,8 +138,8 @@ impl ImageRules {
         self.matching().filter(move |one| one.rule.effect == effect && one.rule.is_in_force(self.now))
     }
 
-    /// The most specific rule that matches `tag` and is in force at the time `at`. Only rules with `effect` are
-    /// considered, except that `allow`, `deny` and `replace` rules are always considered together.
+    /// Finds the most specific rule with `effect` that matches `tag` and is in force at the time `at`. The effects
+    /// `allow`, `deny` and `replace` override each other, so passing one of them searches the rules of all three.
     pub fn deciding(&self, effect: Effect, tag: Option<&Tag>, at: Timestamp) -> Option<&RegistryRule> {
         let mut competing =
             self.matching().filter(|one| one.rule.effect.competes_with(effect) && one.rule.is_in_force(at));
@@ -150,14 +154,17 @@ impl ImageRules {
         self.deciding(Effect::Deny, tag, self.now).filter(|one| one.rule.effect != Effect::Allow)
     }
 
-    /// All `replace` rules for the repository, whatever their tags and dates are. A client that got a replacement's
-    /// manifest requests its layers by digest under the original name, so those requests need these rules too.
+    /// All `replace` rules for the repository, whatever their tags and dates are.
+    ///
+    /// They are needed to find the layers of a replacement image. A client does not know that its image was replaced,
+    /// so it requests those layers from the original repository, by digest and without a tag.
     pub fn replacing(&self) -> impl Iterator<Item = &RegistryRule> {
         self.matching().filter(|one| one.rule.effect == Effect::Replace)
     }
 
-    /// The warning for a pull, and the rule that causes it. If any rules will start to apply to the image on a future
-    /// date, the warning announces the earliest of them. Otherwise it comes from a `warn` rule.
+    /// The warning to send with a pull, and the rule that causes it. If a rule will affect the image from a future
+    /// date, the warning announces that rule (the earliest, if there are several). Otherwise the warning is that of a
+    /// matching `warn` rule.
     pub fn warning(&self, tag: Option<&Tag>) -> Option<(&RegistryRule, &Notice)> {
         let will_decide = |one: &&RegistryRule| {
             let from = one.rule.from.filter(|from| *from > self.now);
@@ -216,21 +223,22 @@ impl ImageRules {
             .then_some(until)
     }
 
-    /// Whether a `pin` or `release` rule names the digest. Rules that delay new digests (cooldowns) then apply neither
-    /// to that manifest nor, for an index, to the manifests of its platforms.
+    /// Whether the digest is exempt from the minimum age that `cooldown` rules require, because a `pin` or `release`
+    /// rule names it. If the digest is an image index, the exemption extends to the manifests in it.
     fn is_exempt(&self, digest: Digest) -> bool {
         self.in_force(Effect::Pin).chain(self.in_force(Effect::Release)).any(|one| one.rule.digest == Some(digest))
     }
 
-    /// A quick check whether a manifest that was cached at `cached_at` is newer than the minimum age of any `cooldown`
-    /// rule. If so, [`ImageRules::choose_digest`] decides whether it is served.
+    /// Whether a manifest that was cached at `cached_at` may still be too new for a `cooldown` rule, which requires a
+    /// minimum age. This is a cheap first check. If it returns `true`, [`ImageRules::choose_digest`] makes the
+    /// decision.
     pub fn may_hold(&self, cached_at: Timestamp) -> bool {
         self.in_force(Effect::Cooldown).any(|one| one.rule.delay > Some(self.now.since(cached_at)))
     }
 
-    /// Applies `cooldown` rules (a minimum age of images) to a request for a manifest by its digest. The manifest is
-    /// allowed if a pull by tag could get it, directly or through an index. Returns a warning for the client if the
-    /// manifest is allowed although it is still too new.
+    /// Checks a request for a manifest by digest against the `cooldown` rules, which require a minimum age. The request
+    /// is allowed if a pull by tag could get the same manifest, directly or through an index. Returns a warning for the
+    /// client if the manifest is allowed despite being too new.
     ///
     /// # Errors
     /// If a cooldown holds the manifest back.
@@ -275,8 +283,8 @@ impl ImageRules {
             let tag = input(Some(tag));
             let cooldowns = lasting(Effect::Cooldown).filter(|one| tag.is_some() && one.rule.matches_tag(tag.as_ref()));
             let longest = cooldowns.filter_map(|one| one.rule.delay).max().unwrap_or(Duration::ZERO);
-            // Finds the last digest in the tag's history that is still too new to be served. The search starts at the
-            // end, because a roll-back of the tag moves an old digest in front of newer ones.
+            // `held` is the length of the history up to its last digest that is still too new to serve. The search runs
+            // backwards, because the history is not sorted by age: a roll-back moves an old digest to the front.
             let held =
                 history.iter().rposition(|seen| self.now.since(seen.first_seen_at) < longest).map_or(0, |at| at + 1);
             kept.extend(

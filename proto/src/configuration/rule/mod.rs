@@ -5,21 +5,23 @@
 //!
 //! # Which rule decides
 //!
-//! The most specific matching rule, so that two people who add rules need not agree on an order. Criteria in this
-//! order; the first difference decides:
+//! The most specific matching rule decides, so two people who add rules need not agree on an order. Rules are compared
+//! by these criteria, and the first difference settles it:
 //! 1. the image pattern: more literal characters, then fewer `**`, then fewer `*`
 //!    ([`Specificity`](crate::image::pattern::Specificity));
 //! 2. the tag: a single tag, before a tag pattern (compared as under 1), before no tag;
 //! 3. a rule for some teams before a rule for all;
-//! 4. the later `from`, so that a rule can take the place of another one on a date;
-//! 5. `deny`, then `replace`, then `allow`;
-//! 6. the order of the rules.
+//! 4. a rule with an end date before a rule without one;
+//! 5. the later `from`, so that a rule can take the place of another one on a date;
+//! 6. `deny`, then `replace`, then `allow`;
+//! 7. the order of the rules.
 //!
 //! # Digests
 //!
-//! A digest has no tag. A rule without a tag applies to digests too. A rule for tags that *allows* also allows the
-//! digests of its images: a client that received the manifest of a tag continues by digest, for its platform and its
-//! layers. A rule for tags that *denies* does not apply to digests: an allowed tag may have the same content.
+//! A request by digest names no tag, so rules without a tag pattern apply to it. An `allow` rule with a tag pattern
+//! applies too, because a client that pulls a tag then requests the platform manifest and the layers by digest. A
+//! `deny` rule with a tag pattern does not apply, because an allowed tag may have the same content.
+//! A `replace` rule never applies to a request by digest.
 
 mod definition;
 mod image_rules;

@@ -17,8 +17,8 @@ const TEAM_MAX: usize = 255;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ImagePattern {
     written: Pattern,
-    /// The form of the pattern at a particular upstream, such as `library/nginx` for `nginx` at Docker Hub. `None` if
-    /// that is the written form.
+    /// The pattern as expanded for an upstream's registry, such as `library/nginx` for `nginx` at Docker Hub. `None` if
+    /// it needs no expansion.
     qualified: Option<Pattern>,
 }
 
@@ -35,8 +35,8 @@ pub(super) struct Replacement {
     /// The repository name of the replacement image. If that name ends with a wildcard, only the part before the
     /// wildcard.
     start: String,
-    /// For a replacement such as `bitnami/**` with `bitnamilegacy/**`: how many leading bytes of the requested name are
-    /// replaced by `start`. `None` if the replacement has no wildcard.
+    /// How many leading bytes of the requested name are replaced by `start`. For `replace bitnami/** with
+    /// bitnamilegacy/**`, this is the length of `bitnami/`. `None` if the replacement has no wildcard.
     replaced_bytes: Option<usize>,
     pub(super) tag: Option<Tag>,
 }
@@ -67,15 +67,17 @@ impl ImagePattern {
         self.matches_input(&PatternInput::new(repository.as_str()))
     }
 
-    /// Adapts the pattern to an upstream that serves the registries `namespaces`. A leading host of one of those
-    /// registries is removed. At Docker Hub, a one-word name gets `library/` in front. `None` if nothing changes.
+    /// Rewrites the pattern to match repository names at an upstream. `namespaces` are the registry hosts that the
+    /// upstream serves. For example, at Docker Hub both `docker.io/library/nginx` and `nginx` become `library/nginx`.
+    /// Returns `None` if the pattern needs no change.
     pub fn at(&self, namespaces: &[Namespace]) -> Option<Self> {
         let is_served = |host: &str| {
             Namespace::host(host).is_ok_and(|host| namespaces.iter().any(|own| own.is_same_registry(&host)))
         };
         let written = self.as_str();
         let name = written.split_once('/').filter(|(host, _)| is_served(host)).map_or(written, |(_, name)| name);
-        // A lone `*` is left as it is. As `library/*`, it would be more specific than rules that name an image.
+        // A lone `*` is not expanded to `library/*`. Patterns with more literal characters take precedence, so the
+        // catch-all rule could then override rules for particular images.
         let is_one_word = !name.contains('/') && !name.contains("**") && name != "*";
         if is_one_word && namespaces.iter().any(Namespace::is_docker_hub) {
             return format!("library/{name}").parse().ok();
@@ -83,8 +85,9 @@ impl ImagePattern {
         name.parse().ok().filter(|_| name != written)
     }
 
-    /// Adds the pattern's full form at the registry hosts `namespaces`, such as `library/nginx` for `nginx` at Docker
-    /// Hub. The written form still matches too, because some mirrors accept both names.
+    /// Makes the pattern also match in its expanded form for the registry hosts `namespaces`. At Docker Hub, for
+    /// example, `nginx` then matches `library/nginx`. It still matches `nginx` too, because some mirrors accept both
+    /// names.
     pub(crate) fn qualify(&mut self, namespaces: &[Namespace]) {
         self.qualified = self.at(namespaces).map(|pattern| pattern.written);
     }

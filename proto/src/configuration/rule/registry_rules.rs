@@ -1,9 +1,9 @@
-//! The rules of a virtual registry, sorted and with their warning texts built in advance, so that a pull does little
-//! work.
+//! The rules of a virtual registry, prepared so that a pull does little work: they are sorted, and their warning texts
+//! are built in advance.
 //!
-//! A pattern matches the repository exactly as the client names it, at any host. So `python` does not match
-//! `library/python`, unlike in the rules of an upstream. A rule of a registry must be able to tell these two images
-//! apart.
+//! A pattern is matched against the repository name as the client sent it, ignoring the host. Unlike in the rules of an
+//! upstream, `python` does not match `library/python`. The two names can be different images at different upstreams,
+//! and a rule must be able to tell them apart.
 
 use std::cmp::Reverse;
 use std::fmt::{self, Write as _};
@@ -28,8 +28,8 @@ pub struct RegistryRule {
     /// The rule's position in the list as the user wrote it, from 1.
     pub number: usize,
     replacement: Option<Replacement>,
-    /// The warning that a client gets when this rule affects its pull. A `cooldown` rule, which delays new digests,
-    /// sends it only when it has to serve a digest that is still too new.
+    /// The warning that a client gets when this rule affects its pull. For a `cooldown` rule, which requires a minimum
+    /// age of images, it is sent only if a younger image has to be served.
     pub notice: Notice,
     /// The warning that clients get before the rule's start date, to announce the rule.
     pub(super) announcement: Notice,

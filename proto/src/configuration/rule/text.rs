@@ -117,8 +117,9 @@ impl FromStr for Rule {
                 ["from", time, after @ ..] if fields.from.is_empty() => (fields.from, rest) = (time, after),
                 ["until", time, after @ ..] if fields.until.is_empty() => (fields.until, rest) = (time, after),
                 ["for", after @ ..] if teams.is_empty() && !after.is_empty() => {
-                    // A team may be the name of a token, which can contain spaces and the words `from` and `until`. So
-                    // these words end the list of teams only if a digit follows.
+                    // `from` and `until` end the list of teams only if the next word starts with a digit, as a date
+                    // does. Otherwise they are part of a team's name. That name can be a token's name, which may
+                    // contain any words.
                     let is_time = |pair: &[&str]| {
                         matches!(pair[0], "from" | "until") && pair[1].starts_with(|char: char| char.is_ascii_digit())
                     };

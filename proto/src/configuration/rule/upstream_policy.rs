@@ -18,9 +18,12 @@ use crate::limits;
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Rules(Vec<Rule>);
 
-/// An upstream's rules, and the patterns of the images reserved for it. Both are adapted to the upstream's registry: at
-/// Docker Hub, `nginx` means `library/nginx`. Only this type evaluates them, so that no caller can match the unadapted
-/// patterns by mistake. See [`UpstreamSettings::policy`](crate::configuration::upstream::UpstreamSettings::policy).
+/// Decides which images an upstream may be asked for. It holds the upstream's rules, and the patterns of the images
+/// that are reserved for the upstream.
+///
+/// All patterns are expanded for the upstream's registry, so that `nginx` matches `library/nginx` at Docker Hub. Only
+/// this type can evaluate the rules, so callers cannot forget that expansion. See
+/// [`UpstreamSettings::policy`](crate::configuration::upstream::UpstreamSettings::policy).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpstreamPolicy {
     rules: Vec<Rule>,
@@ -36,9 +39,11 @@ pub struct RuleVerdict {
 }
 
 impl Rules {
-    /// # Errors If there are more than [`limits::RULES_MAX`] rules, or a rule is not a plain `allow` or `deny`. Rules
-    /// with teams or dates are refused, because the choice of upstream for a tag is cached for all clients until the
-    /// configuration changes.
+    /// Validates the rules of an upstream. They cannot be limited to teams or dates, because they decide which upstream
+    /// serves a tag. That decision is cached for all clients until the configuration changes.
+    ///
+    /// # Errors
+    /// If there are more than [`limits::RULES_MAX`] rules, or a rule is not a plain `allow` or `deny`.
     pub fn new(rules: Vec<Rule>) -> Result<Self, RulesError> {
         if rules.len() > limits::RULES_MAX {
             return Err(RulesError::TooMany(limits::RULES_MAX));
@@ -72,8 +77,9 @@ impl UpstreamPolicy {
         policy
     }
 
-    /// Adapts this upstream's patterns of reserved images to the registry hosts `namespaces`, instead of the hosts
-    /// given to `new`. At Docker Hub, for example, `nginx` also matches `library/nginx`.
+    /// Expands the patterns of the images reserved for this upstream again, this time for the registry hosts
+    /// `namespaces`. If those include Docker Hub, for example, `nginx` also matches `library/nginx`. The rules are not
+    /// changed.
     pub(crate) fn with_owned_names_at(mut self, namespaces: &[Namespace]) -> Self {
         for pattern in self.owns.iter_mut() {
             pattern.qualify(namespaces);
@@ -95,7 +101,8 @@ impl UpstreamPolicy {
         let tag = tag.filter(|tag| tag.subject().is_none()).map(|tag| PatternInput::new(tag.as_str()));
         let matches = |rule: &Rule| rule.matches_tag(tag.as_ref()) && rule.image.matches_input(&repository);
         let matching = self.rules.iter().enumerate().filter(|(_, rule)| matches(rule));
-        // `max_by_key` returns the last of equal elements: in reverse order, that is the first rule.
+        // If several rules are equally specific, the first must win. `max_by_key` returns the last maximum, so the
+        // order is reversed.
         match matching.rev().max_by_key(|(_, rule)| rule.precedence()) {
             Some((at, rule)) => RuleVerdict { allowed: rule.effect == Effect::Allow, rule: Some(at) },
             None => RuleVerdict { allowed: self.rules.iter().all(|rule| rule.effect == Effect::Deny), rule: None },

@@ -5,8 +5,8 @@ use crate::configuration::secret::SealedSecret;
 use crate::epoch::Revision;
 use crate::time::Timestamp;
 
-/// Distinguishes credentials without containing them: a keyed hash of user name and password, zero for anonymous
-/// access.
+/// A keyed hash of a user name and password, which identifies credentials without revealing them. It is all zeros for
+/// anonymous access.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct CredentialId(pub [u8; 16]);
 
@@ -28,22 +28,22 @@ pub struct Credentials {
     pub password: SealedSecret,
     /// A keyed hash of the user name and password, by which credentials are compared without decrypting them.
     pub id: CredentialId,
-    /// The keyed hashes of the user name and password under earlier secret keys. During a key rotation, they link
-    /// content recorded under an earlier hash to these credentials.
+    /// The values of `id` under the cluster's previous secret keys. `id` is a keyed hash, so it changes when the secret
+    /// key is rotated. These values let the same credentials be recognised across a rotation.
     pub former_ids: Vec<CredentialId>,
-    /// Set by the state machine if the password replaced an earlier password of the same user. Such a change keeps the
-    /// upstream's cache entries.
+    /// When the password was last changed while the user name stayed the same. The state machine sets this field.
+    /// Unlike a new user name, such a change does not invalidate the upstream's cache.
     pub rotation: Option<Rotation>,
 }
 
-/// The moment at which an upstream's password was replaced. It is recorded because the earlier password may have had
-/// access to more images.
+/// When an upstream's password was replaced. The old password may have had access to more images than the new one, so
+/// content that was cached earlier is treated with more caution.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rotation {
     /// Cached tags that were last checked before this time are revalidated with the new password.
     pub at: Timestamp,
     /// The revision (raft log index) of the password change. Content that was cached before it is not shared with other
-    /// upstreams. A time would not do, because a clock can be set back.
+    /// upstreams. That check uses the revision instead of a timestamp, because a clock can be set back.
     pub revision: Revision,
 }
 

@@ -10,21 +10,24 @@ pub use crate::pb::meta::v1::AuthMethod;
 /// file.
 pub const NOT_RENEWED: &str = "its credentials cannot be renewed";
 
-/// How the gateway obtains the password for an upstream. For a cloud method, the upstream's stored credentials are the
-/// keys for the cloud's API. If none are stored, each gateway uses the identity of its machine or pod.
+/// How the gateway obtains the password for an upstream registry.
+///
+/// With a cloud method, such as AWS, the gateway requests a short-lived password from the cloud's API. It authenticates
+/// there with the upstream's stored credentials, or with the identity of its machine or pod if none are stored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Auth {
     pub method: AuthMethod,
-    /// The cloud role, service account or managed identity to act as. With a password file, the user name. May be
-    /// empty.
+    /// For a cloud method, the role, service account or managed identity that the gateway acts as. For a password file,
+    /// the user name that belongs to the password. May be empty.
     pub account: String,
     /// For [`AuthMethod::File`]: the path of the password file on each gateway.
     pub file: String,
 }
 
 impl Auth {
-    /// Identifies the account that the upstream signs in with. `stored` identifies its stored credentials, and is
-    /// hashed together with these settings. The result does not change when a short-lived password is renewed.
+    /// Returns a fingerprint of the account with which the gateway signs in to the upstream. It is derived from these
+    /// settings and from `stored`, the fingerprint of the stored credentials. So it does not change when a short-lived
+    /// password is renewed.
     pub fn identity(&self, stored: CredentialId) -> CredentialId {
         let Self { method, account, file } = self;
         if *method == AuthMethod::Password {
@@ -40,8 +43,8 @@ impl AuthMethod {
         !matches!(self, Self::Password | Self::File)
     }
 
-    /// The cloud provider whose own registry service is at `url`, if any. Credentials of a cloud are sent to no other
-    /// address.
+    /// Returns the cloud provider if `url` is one of its managed registries, such as Amazon ECR. Passwords from a cloud
+    /// provider are only sent to that provider's registries.
     pub fn of_cloud_at(url: &UpstreamUrl) -> Option<Self> {
         let url = Some(url.api("")).filter(|url| url.scheme() == "https" && url.port().is_none())?;
         let host = url.host_str()?;

@@ -61,8 +61,9 @@ impl Upstream {
         self.settings.source()
     }
 
-    /// The upstream as the virtual registries of `group` see it. If another group owns the upstream, two settings apply
-    /// only if an admin has approved them: which registry it mirrors (`stands_for`), and `hardened`.
+    /// Returns a copy of the upstream with the settings that apply to pulls by `group` (a tenant). If another group
+    /// owns the upstream, the copy has `stands_for` and `hardened` cleared, unless an admin has approved these
+    /// settings.
     #[must_use]
     pub fn used_by(&self, group: GroupId) -> Self {
         let mut upstream = self.clone();
@@ -77,8 +78,10 @@ impl Upstream {
     }
 }
 
-/// Which settings of an upstream an admin has approved for the upstream's current URL. These settings can draw requests
-/// away from other upstreams. So they apply in other groups that share the upstream only if they are approved.
+/// Whether an admin has approved an upstream's settings `stands_for` and `hardened`, for its current URL.
+///
+/// An upstream can be shared with other groups (tenants), and these two settings could divert their pulls to it. So the
+/// settings apply to other groups only after approval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ApprovedSettings {
     pub stands_for: bool,
@@ -109,8 +112,8 @@ pub struct UpstreamSettings {
     pub on_error: OnError,
     /// The rules that decide which images may be pulled through the upstream.
     pub rules: Rules,
-    /// Images for which only this upstream is asked. If the list is not empty, the upstream is asked for no other
-    /// images.
+    /// Patterns of the images that are reserved for this upstream. No other upstream is asked for these images. If the
+    /// list is not empty, this upstream serves only these images.
     pub owns: OwnedImages,
     /// Certificate authorities (PEM) that are trusted for this upstream, besides those of the gateway.
     pub ca: Option<Arc<str>>,
@@ -121,16 +124,17 @@ pub struct UpstreamSettings {
     pub approved: ApprovedSettings,
     /// Whether the upstream's images count as hardened in reports. This has no effect on pulls.
     pub hardened: bool,
-    /// Manual mappings from pulled images to the hardened images of this upstream, for cases where names and tags do
-    /// not match.
+    /// Names the hardened image of this upstream that can replace a given ordinary image. An entry is needed only if
+    /// the replacement cannot be found by the image's name and tag.
     pub counterparts: CounterpartExceptions,
 }
 
 impl UpstreamSettings {
     /// Returns how long a cached tag is fresh, and how much longer it is served while the upstream fails.
     ///
-    /// A signature tag (such as `sha256-<hex>.sig`) is fresh only briefly, because signatures are added and withdrawn
-    /// at any time. Its stale copy never expires, because the signed image can be served by digest indefinitely.
+    /// A signature tag (such as `sha256-<hex>.sig`) is fresh only briefly, because signatures can be added or withdrawn
+    /// at any time. During an outage it is served without a time limit, like the image that it signs when that is
+    /// pulled by digest.
     pub fn lifetime(&self, tag: &Tag) -> (Duration, Duration) {
         match tag.subject() {
             Some(_) => (limits::LIST_VALIDITY, Duration::MAX),
@@ -154,17 +158,19 @@ impl UpstreamSettings {
         self.namespaces().any(|own| own.is_docker_hub())
     }
 
-    /// Whether a virtual registry with these upstreams acts as a mirror of Docker Hub, even if no upstream is declared
-    /// as Docker Hub. That is the case if exactly one upstream serves image names without a host, and that upstream is
-    /// not declared as a mirror of any registry (`stands_for`).
+    /// Whether a virtual registry with these upstreams is assumed to be a mirror of Docker Hub.
+    ///
+    /// It is if exactly one upstream accepts image names without a host, such as `alpine`, and that upstream's
+    /// `stands_for` setting names no registry.
     pub fn implies_hub<'a>(upstreams: impl Iterator<Item = &'a Self>) -> bool {
         let mut upstreams = upstreams.filter(|upstream| !upstream.needs_host());
         upstreams.next().is_some_and(|only| only.stands_for.is_none()) && upstreams.next().is_none()
     }
 
-    /// Whether this upstream is asked only for image names that contain its host, such as `ghcr.io/org/app`. Always
-    /// `false` if images are reserved for it (`owns`). Otherwise their names without a host would go to another
-    /// upstream.
+    /// Whether this upstream is asked only for image names that contain its host, such as `ghcr.io/org/app`.
+    ///
+    /// The setting `host_only` is ignored if images are reserved for the upstream (`owns`). A reserved image must come
+    /// from this upstream even when a client omits the host.
     pub fn needs_host(&self) -> bool {
         self.host_only && self.owns.patterns().is_empty()
     }
@@ -179,18 +185,18 @@ impl UpstreamSettings {
         self.auth.method == AuthMethod::File || self.auth.method.is_cloud() && self.credentials.is_none()
     }
 
-    /// Prepares the upstream's rules, and the patterns of the images reserved for it, for matching. Pulls do not call
-    /// this: they use a result that is computed once for each version of the configuration.
+    /// Compiles the upstream's allow and deny rules and its patterns of reserved images (`owns`) into a matcher. This
+    /// runs once for each version of the configuration, and not for each pull.
     pub fn policy(&self) -> UpstreamPolicy {
         UpstreamPolicy::new(&self.rules, &self.owns, &self.namespaces().collect::<Vec<_>>())
     }
 
-    /// Like `policy`, but for virtual registries of other groups that share this upstream.
+    /// Like `policy`, but for pulls by groups (tenants) that do not own this upstream.
     ///
-    /// A leading host is stripped from the patterns of reserved images (`owns`) only if it is the host of the
-    /// upstream's URL, or of a mirrored registry that an admin has approved. The upstream's name does not count.
-    /// Otherwise a maintainer could name the upstream `tools.example`, and the pattern `tools.example/**` would become
-    /// `**` and reserve every image.
+    /// In `policy`, a pattern of reserved images (`owns`) may begin with the upstream's name, which is then stripped
+    /// like a host. Here, only the host of the URL and an admin-approved `stands_for` host are stripped. Otherwise the
+    /// owner could name the upstream `tools.example`, so that `tools.example/**` becomes `**` and reserves every image
+    /// of the other group.
     pub fn shared_policy(&self) -> UpstreamPolicy {
         let stands_for = self.stands_for.clone().filter(|_| self.approved.stands_for);
         self.policy().with_owned_names_at(&stands_for.into_iter().chain(self.url.namespace()).collect::<Vec<_>>())
@@ -202,14 +208,16 @@ impl UpstreamSettings {
         SourceId { base: self.url.base(), credential: self.auth.identity(credential) }
     }
 
-    /// Identifies where the upstream's bytes come from. Two upstreams share a running download only if this value is
-    /// equal. Unlike [`Self::source`], it includes the repository prefix of the URL, because different tenants of a
-    /// registry may control different prefixes.
+    /// Like [`Self::source`], but also includes the repository prefix in the upstream's URL, such as `project` in
+    /// `https://host/v2/project`.
+    ///
+    /// Two upstreams share a running download only if this value is equal. The prefix matters, because each prefix may
+    /// belong to a different tenant of the registry.
     pub fn content_source(&self) -> SourceId {
         SourceId { base: self.url.covered(), ..self.source() }
     }
 
-    /// When the password last replaced an earlier password of the same user. `None` if it never did.
+    /// When the upstream's password was last changed while its user stayed the same. `None` if that has not happened.
     pub fn rotation(&self) -> Option<Rotation> {
         self.credentials.as_ref()?.rotation
     }
@@ -220,8 +228,8 @@ impl UpstreamSettings {
         self.rotation().is_some_and(|rotation| rotation.revision > revision)
     }
 
-    /// Records a password change in the credentials. Their `rotation` field is set to `now` if these settings have the
-    /// same address and user as `before`, but a new password.
+    /// Compares these settings with the previous ones, `before`. If the password has changed but the address and user
+    /// have not, records `now` as the time of the password rotation.
     pub fn note_rotation(&mut self, before: &Self, now: Rotation) {
         if let (Some(new), Some(old)) = (&mut self.credentials, &before.credentials) {
             let clamped = |rotation: Rotation| Rotation { at: rotation.at.min(now.at), ..rotation };
@@ -232,7 +240,7 @@ impl UpstreamSettings {
         }
     }
 
-    /// Whether both use the same account, or both are anonymous.
+    /// Whether the two upstreams sign in with the same credentials, or are both anonymous.
     pub fn is_same_account(&self, other: &Self) -> bool {
         match (&self.credentials, &other.credentials) {
             _ if self.auth != other.auth => false,

@@ -9,11 +9,11 @@ use crate::image::name::{NameError, RepositoryName};
 use crate::image::namespace::Namespace;
 use crate::limits;
 
-/// The address of an upstream.
+/// The address of an upstream registry, in the form `https://host[:port][/base]`. Its API is then at `/base/v2/`. A
+/// trailing `/` or `/v2` is removed.
 ///
-/// `https://host[:port][/base]`: the API is then at `/base/v2/`. A path prefix is kept, a trailing `/` and `/v2` are
-/// dropped. If `/v2/` stands inside the path, the rest of the path prefixes every repository name, as the proxy
-/// projects of Harbor and Artifactory require: `https://host/v2/project`.
+/// The address may also continue after `/v2/`, as in `https://host/v2/project`. The repository `alpine` is then
+/// requested as `project/alpine`. The proxy projects of Harbor and Artifactory need this form.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct UpstreamUrl {
     text: String,
@@ -57,7 +57,8 @@ impl UpstreamUrl {
         Base(format!("{}{}", self.origin().as_str(), self.url.path().trim_end_matches('/')))
     }
 
-    /// [`Self::base`], followed by `/v2/` and the repository prefix if the address has one.
+    /// The address including its repository prefix, such as `https://host:443/v2/project`. Without a prefix, this
+    /// equals [`Self::base`].
     pub(super) fn covered(&self) -> Base {
         let base = self.base();
         match &self.repository_prefix {
@@ -93,8 +94,9 @@ impl UpstreamUrl {
         }
     }
 
-    /// The upstream's host as it appears in image references, with the port unless that is the scheme's default. `None`
-    /// if the address has a path, because its repository names then differ from those in references to that host.
+    /// The upstream's host as it appears in image references, such as `ghcr.io` or `registry.example:5000`.
+    ///
+    /// Returns `None` if the address has a path. The upstream's repository `app` is then not the image `host/app`.
     pub fn registry_host(&self) -> Option<String> {
         let host = self.url.host_str().filter(|_| self.repository_prefix.is_none() && self.url.path() == "/")?;
         Some(self.url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}")))
@@ -193,8 +195,8 @@ impl Origin {
     }
 }
 
-/// A registry: scheme, host and port, and the path before `/v2`, if any. One host may serve several tenants by path, so
-/// an answer from one path does not apply to another.
+/// The base URL of a registry: scheme, host, port, and any path before `/v2`. The path is included because one host may
+/// serve a separate registry under each path.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Base(String);
 

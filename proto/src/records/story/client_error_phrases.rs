@@ -1,4 +1,4 @@
-//! How a pull ended, as far as the messages of a client show it.
+//! Recognises the kind of a pull error by phrases in the output of a client, such as Docker or containerd.
 
 use super::Cause;
 
@@ -8,15 +8,17 @@ pub(super) enum Symptom {
     BrokenLayer,
     /// A failure on the client's side, which the gateway does not see.
     OfClient(Cause),
-    /// No pull failed for good: the client's log shows no error, or the client carried on after each one.
+    /// No pull failed permanently: the client's log shows no error, or the client recovered from each one.
     NoFailure,
 }
 
 pub(super) const NO_FAILURE: &str = "(no failed pull)";
 
-/// Each kind of pull error, with the lower-case phrases that show it in a client's output. The first phrase also serves
-/// to display the kind. The order matters: if a text matches several kinds, the first one decides whether the client
-/// itself caused the failure.
+/// Each kind of pull error, with the lower-case phrases that identify it in a client's output. The first phrase is also
+/// used as the kind's display text.
+///
+/// The order matters. If a text matches several kinds, only the earliest in this list decides whether the fault lies
+/// with the client.
 pub(super) const SYMPTOMS: [(Symptom, &[&str]); 15] = [
     (Symptom::OfClient(Cause::ClientDiskFull), &["no space left on device", "disk quota exceeded"]),
     (

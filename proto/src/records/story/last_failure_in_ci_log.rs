@@ -7,8 +7,8 @@ use super::names_in_line::{certain_images_in, failed_digests, images_in, request
 use crate::image::name::Reference;
 use crate::image::reference::ImageReference;
 
-/// Ends the summary of a CI log, after the list of its images. It is added if the log shows no pull error, but does not
-/// show that the pulls completed either.
+/// A marker at the end of a CI log's summary. It means that the outcome is unknown: the log shows neither a failed pull
+/// nor that all pulls completed.
 pub(super) const NO_ERROR: &str = "(no error)";
 /// The most entries in each of a [`Log`]'s lists of failures and images. Beyond that, the oldest are dropped.
 const REMEMBERED_MAX: usize = 32;
@@ -30,8 +30,8 @@ const CLIENT_PHRASES: [&str; 10] = [
 ];
 /// Errors that end a build or a job.
 const FINAL_ERRORS: [&str; 4] = ["failed to solve", "error building image", "creating build container", "job failed"];
-/// Registry errors that Docker prints without a prefix of its own. BuildKit names the image in one line, and repeats
-/// these errors below it.
+/// Registry errors that can appear on a line of their own, without the client's name or the image. Docker prints them
+/// like that. BuildKit does too, below the line that names the image.
 const BARE_ERRORS: [&str; 3] = ["toomanyrequests:", "unauthorized: authentication", "manifest unknown"];
 /// Phrases about pulling a build cache. Such a failure is harmless, because a build continues without its cache.
 const BUILD_CACHE: [&str; 6] =
@@ -158,17 +158,17 @@ impl Log {
         let is_final = is_error && has_any(&lower, &FINAL_ERRORS);
         let is_unsigned = symptoms.contains(&Symptom::Status(404))
             && (line.contains("/referrers/") || images.iter().any(is_signature));
-        // Warnings are ignored, with two exceptions. If the text is a single line, the user is asking about that very
-        // message. GitLab Runner's warning "failed to pull image" is kept too, because only that line has the request
-        // id.
+        // A warning does not count as a failed pull, with two exceptions. One is a warning that the user has pasted
+        // alone, without a log. The other is GitLab Runner's "failed to pull image", because no other line of its log
+        // has the request id.
         let is_warning = is_log && !is_final && has_any(&lower, &WARNINGS) && !lower.contains("failed to pull image");
         self.read_script(&lower);
 
         if has_any(&lower, &PAST_ALL_PULLS) && !is_certain && !has_id {
             self.settle_all();
         } else if lower.ends_with("+ true") || lower.ends_with("+ :") {
-            // A shell with `set -x` prints these lines when it runs the second half of `|| true` or `|| :`. So the
-            // script has ignored the last failure.
+            // With `set -x`, a shell prints `+ true` or `+ :` when the command before `|| true` or `|| :` has failed.
+            // So the script has ignored the last failure, and it is dropped here too.
             let survived = self.failures.pop().map(|failure| failure.images).unwrap_or_default();
             self.do_without(survived);
         } else if let Some((command, other)) = line.split_once("|| ")
@@ -181,8 +181,8 @@ impl Log {
         } else if !is_final && has_any(&lower, &BUILD_CACHE) {
             self.do_without(images);
         } else if symptoms.is_empty() && has_any(&lower, &PULLED) && !lower.contains("be pulled") {
-            // Only the first image of the line is used. CI runners also print the image by digest, and that form would
-            // match every tag of the repository.
+            // This line reports a successful pull. Only its first image is marked as pulled. CI runners repeat the
+            // image by digest, and a reference without a tag would clear the errors of all tags of the repository.
             let image: Vec<_> = images.iter().chain(&self.current).take(1).cloned().collect();
             self.failures.retain(|failure| !failure.images.is_empty());
             self.may_fail = false;
@@ -261,8 +261,9 @@ impl Log {
     }
 
     fn fail(&mut self, mut failure: Failure, names_content: bool) {
-        // If an earlier error for the same image has a request id and this one has none, the earlier error is kept. CI
-        // runners repeat an error without the id, and podman goes on to try other registries.
+        // A new error without a request id does not replace an earlier error with an id for the same image. The earlier
+        // one is more useful: the new one is usually a CI runner's repetition, or comes from podman trying another
+        // registry.
         if !failure.has_id
             && self.failures.last().is_some_and(|last| last.has_id && overlap(&last.images, &failure.images))
         {

@@ -17,8 +17,9 @@ use crate::time::Timestamp;
 
 /// How long the record of a failed or slow request is kept, unless newer records need its space.
 pub const STORY_KEPT: Duration = Duration::from_hours(7 * 24);
-/// The storage limit for the records of failed and slow requests: about 12,000 records. It applies twice: once to
-/// authenticated clients, and once to all others. A search reads all records, but decodes only a few.
+/// The storage limit in bytes for the records of failed and slow requests: about 12,000 records. Authenticated and
+/// unauthenticated clients each get this amount. A search can afford to scan all records, because it decodes only a
+/// few.
 pub const STORIES_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// The size limit in bytes for one message in the diagnostic record of a request. A limit is needed, because the
 /// message can quote an upstream's response.
@@ -45,8 +46,8 @@ pub enum Cause {
     GatewayStopped,
     Gateway,
     Slow,
-    /// The gateway cannot observe this cause or the other `Client…` causes. They are only recognised in the error text
-    /// that a client printed.
+    /// The client's disk is full. Like all `Client…` causes, this is invisible to the gateway, and is only recognised
+    /// in an error message that a user pastes.
     ClientDiskFull,
     ClientConnection,
     ClientPlainHttp,
@@ -91,8 +92,7 @@ impl Cause {
     }
 }
 
-/// One thing that happened while a pull was handled, described for the user. When a pull is only explained and not run,
-/// this type describes what would happen.
+/// One event in the handling of a pull, described for the user. In a dry run, it describes what would happen.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
     /// The time since the request arrived.

@@ -1,8 +1,9 @@
-//! Finds the images, digests and request ids in a line that a client printed.
+//! Finds the images, digests and request ids in a line of a client's output. They are used to search for the failed
+//! request.
 //!
-//! Missing an image is worse than mistaking another word for one. Without the image, the search returns an unrelated
-//! pull, whereas a wrong word just matches nothing. So in lines about pulls, every word that looks like an image is
-//! taken. Other lines are treated more strictly, because `a/b:c` may be a user name with a password.
+//! In a line about a pull, every word that looks like an image is taken. A wrong word just matches nothing, whereas a
+//! missed image lets the search return an unrelated pull. Other lines are treated more strictly, because a word such as
+//! `a/b:c` may be a user name with a password.
 
 use super::client_error_phrases::{has_any, symptoms_in};
 use crate::configuration::prefix::BY_NUMBER;
@@ -130,8 +131,8 @@ fn is_before_image(word: &str) -> bool {
     BEFORE_IMAGE.iter().any(|one| one.eq_ignore_ascii_case(word))
 }
 
-/// Takes three consecutive words, and parses the last one if it is certainly an image. That is judged by its form and
-/// by the two words before it.
+/// Parses the last of three consecutive words as an image, if it is certainly one. Either its form shows that, as in
+/// `docker://alpine`, or the words before it do, as in `docker run alpine`.
 fn certain_image(words: &[Word<'_>]) -> Option<ImageReference> {
     let [first, second, Word { text, is_quoted, .. }] = *words else { return None };
     match (first.text, second.text) {
@@ -142,7 +143,7 @@ fn certain_image(words: &[Word<'_>]) -> Option<ImageReference> {
             parse(&name)
         }
         _ if text.contains("://") => None,
-        // A step of a build, such as `Step 1/4 : FROM alpine`.
+        // Matches the `FROM` line in a build log, such as `Step 1/4 : FROM alpine`.
         (step, "FROM") if step.contains('/') || step.is_empty() => parse(text),
         ("docker" | "podman" | "nerdctl", "run" | "create") => parse(text),
         // Docker's legacy builder prints `invalid from flag value IMAGE` when `COPY --from=IMAGE` fails.
@@ -166,7 +167,8 @@ fn possible_image(words: &[Word<'_>]) -> Option<ImageReference> {
         _ if image.namespace.is_some() => true,
         _ if !word.text.starts_with(char::is_alphabetic) => false,
         _ if word.text.contains('/') => image.reference.is_some() || word.has_punctuation,
-        // A name with a numeric tag is an image if an error follows, as in `mssql:2019: not found`.
+        // A word such as `mssql:2019` could be a host with a port. It counts as an image if a registry error follows,
+        // as in `mssql:2019: not found`.
         Some(_)
             if word.has_punctuation && matches!((next.text, last.text), ("not", "found") | ("manifest", "unknown")) =>
         {

@@ -42,11 +42,10 @@ pub struct CauseCount {
 /// The result of a [`StoryQuery`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FoundStories {
-    /// The records of the requests whose id is in the search terms. If there are none, the records that match the other
-    /// terms.
+    /// The records of the matching requests. If a request id in the search terms matches, the other terms are ignored.
     ///
-    /// Recent requests of authenticated clients come first, and requests of clients without permission for the registry
-    /// come last. Within each of these classes, the newest is first.
+    /// Recent requests of authenticated clients come first, and unauthorised requests come last. Requests of equal rank
+    /// are sorted newest first.
     pub stories: Vec<Story>,
     /// The number of failed requests by cause within the last [`limits::RECENT_FAILURE_AGE`], regardless of the search
     /// terms.
@@ -87,8 +86,8 @@ impl FoundStories {
         self.stories.truncate(query.limit.min(STORIES_FOUND_MAX));
     }
 
-    /// Whether the caller can skip the record of a request that ended at `at`, without decoding it. That is so if the
-    /// result is full, and all its records rank higher.
+    /// Whether the result is full, and a request that ended at `at` would rank below all requests in it. The caller can
+    /// then skip that request's record without decoding it.
     pub fn is_full_before(&self, query: &StoryQuery, has_token: bool, at: Timestamp) -> bool {
         let is_before = |last: &Story| query.order(last) < (false, query.order_of_authorized(has_token, at));
         self.stories.len() >= query.limit.min(STORIES_FOUND_MAX) && self.stories.last().is_none_or(is_before)
@@ -100,9 +99,9 @@ impl StoryQuery {
         (story.is_unauthorized(), self.order_of_authorized(story.has_token(), story.at))
     }
 
-    /// The sort key for a request's record: recent requests of authenticated clients first, then the newest first. Old
-    /// authenticated requests get no priority, so that they cannot hide an anonymous pull that has just failed. With
-    /// `last_failures_since`, all requests count as recent.
+    /// The sort key for a recorded request. Recent requests of authenticated clients come first, and all others follow;
+    /// both parts are sorted newest first. Only recent requests get this priority, so that old ones cannot displace an
+    /// anonymous pull that has just failed. If `last_failures_since` is set, every request counts as recent.
     fn order_of_authorized(&self, has_token: bool, at: Timestamp) -> (bool, Reverse<Timestamp>) {
         let is_recent = self.last_failures_since.is_some() || self.now.since(at) < limits::RECENT_FAILURE_AGE;
         (!(has_token && is_recent), Reverse(at))

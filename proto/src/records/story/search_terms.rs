@@ -17,8 +17,8 @@ use crate::image::reference::{ImageReference, without_command};
 /// Most search terms of each kind (request ids, images, digests). If a text has more, the last ones are kept.
 const TERMS_MAX: usize = 4;
 
-/// Phrases that identify an error as coming from Docker Hub. When the search terms are displayed, the first phrase
-/// stands for both.
+/// An error message that contains one of these phrases comes from Docker Hub. The `Display` form of the search terms
+/// always prints the first phrase, whichever was found.
 const DOCKER_HUB_PHRASES: [&str; 2] = ["registry-1.docker.io", "docker.com/increase-rate-limit"];
 
 /// The terms of a search for failed requests, extracted from text that a user has pasted. Their `Display` form contains
@@ -52,8 +52,8 @@ impl SearchTerms {
         let text = text.trim();
         let word = Some(text).filter(|text| !text.contains(char::is_whitespace));
         let in_command = Some(without_command(text)).filter(|_| !text.contains('\n'));
-        // The text may be the `Display` output of earlier search terms. Then it is not a CI log, and need not be
-        // reduced to its last failed pull.
+        // A single line that begins with `(` is taken for search terms in their own `Display` form. Any other text may
+        // be a CI log, and is first reduced to its last failed pull.
         let is_text_form = text.starts_with('(') && in_command.is_some();
         let reduced = if is_text_form { None } else { last_failure_in_ci_log::reduced(text) };
         let text = reduced.as_deref().unwrap_or(text);
@@ -90,9 +90,11 @@ impl SearchTerms {
         Self { images: vec![image], ..Self::default() }
     }
 
-    /// Returns terms with only the images, if the error may come from a registry other than Roadstead. When a mirror
-    /// fails, a client falls back to the next registry, and prints only that registry's error. `None` if a request id
-    /// or a registry prefix shows that the error is Roadstead's own.
+    /// Returns terms for a second search, by image only, in case Roadstead was used as a mirror.
+    ///
+    /// When a mirror fails, the client falls back to another registry, and prints only that registry's error. So the
+    /// kind of error says nothing about Roadstead's failure. Returns `None` if the text rules this case out, for
+    /// example by a Roadstead request id.
     pub fn at_mirror(&self) -> Option<Self> {
         let may_be_foreign = self.request_ids.is_empty()
             && !self.shows_no_failure()
@@ -132,8 +134,8 @@ impl SearchTerms {
         !self.images.is_empty() || !self.digests.is_empty()
     }
 
-    /// Words for a quick filter over request records that are still encoded. If the terms name a request, an image or a
-    /// digest, every matching record contains one of these words.
+    /// The request ids, repositories and digests in the search terms, as plain strings. If there are any, a stored
+    /// request record can only match if its raw bytes contain one of them. So other records need not be decoded.
     pub fn words(&self) -> Vec<String> {
         let repositories = self.images.iter().map(|image| image.repository.to_string());
         let digests = self.digests.iter().map(Digest::to_string);
@@ -142,9 +144,8 @@ impl SearchTerms {
 
     /// The failure of the client's own machine or network, if the text shows one.
     pub fn cause_at_client(&self) -> Option<Cause> {
-        // Only the first kind of error that was recognised counts. The list is ordered so that an HTTP status or a
-        // broken layer download comes before connection errors, because either proves that the client reached the
-        // gateway.
+        // If the text shows several kinds of error, only the first in `symptoms` counts. An HTTP status or a broken
+        // download is sorted before a connection error, because it proves that the client could reach the gateway.
         match self.symptoms.first()? {
             Symptom::OfClient(cause) => Some(*cause),
             Symptom::Status(_) | Symptom::BrokenLayer | Symptom::NoFailure => None,
@@ -156,8 +157,10 @@ impl SearchTerms {
         self.request_ids.contains(&story.request_id)
     }
 
-    /// Whether the search terms contain the id of the recorded request, so that all other terms can be ignored. An id
-    /// does not count if it could also be an image name, because clients choose their own ids.
+    /// Whether the search terms identify the recorded request by its id, so that all other terms can be ignored.
+    ///
+    /// An id that equals a searched image name, such as `alpine`, does not count. Clients choose their own request ids,
+    /// so one could otherwise take over the searches for that image.
     pub fn singles_out(&self, story: &Story) -> bool {
         self.names(story) && !self.may_be_image(&story.request_id)
     }
@@ -166,16 +169,19 @@ impl SearchTerms {
         self.images.iter().any(|image| image.repository.as_str() == request_id)
     }
 
-    /// Whether the recorded request is certainly part of the pull in the user's pasted text. A match by image or digest
-    /// is not enough if the text names another request id, or shows no error.
+    /// Whether the recorded request certainly belongs to the pull whose output the user has pasted. A matching request
+    /// id proves that. A matching image or digest is enough only if the output shows an error and has no request id.
     pub fn identify(&self, story: &Story) -> bool {
         let has_error = !self.has_no_error && !self.shows_no_failure();
         let may_be_meant = has_error && self.request_ids.iter().all(|id| self.may_be_image(id));
         self.names(story) || (may_be_meant && self.have_content_of(story))
     }
 
-    /// Whether the recorded request was for one of the images in the search terms. Digests are compared only if the
-    /// terms have no images: an error text often has the image's digest, while the record has that of the failed layer.
+    /// Whether the recorded request was for one of the images in the search terms. If the terms have no image, their
+    /// digests are compared instead.
+    ///
+    /// Images are preferred, because an error message often shows the manifest's digest although the failed request was
+    /// for a layer.
     fn have_content_of(&self, story: &Story) -> bool {
         if self.images.is_empty() {
             return story
@@ -199,8 +205,8 @@ impl SearchTerms {
     /// Whether the recorded request was for one of the searched images or digests, and ended with the kind of error
     /// that the pasted text shows.
     pub fn fit(&self, story: &Story) -> bool {
-        // If the terms have request ids but no image or digest, only those ids can match, and they are compared
-        // separately. Other requests with the same kind of error would be mere guesses.
+        // Terms with only a request id are compared by id elsewhere, and match nothing here. A different request that
+        // merely had the same kind of error would be a guess.
         if !self.names_content() && !self.request_ids.is_empty() {
             return false;
         }
@@ -208,8 +214,8 @@ impl SearchTerms {
             return false;
         }
         let has = |symptom: &Symptom| match symptom {
-            // Status 0 means that the gateway sent no response. That fits a 502 to 504 from a load balancer, which
-            // closes its connection to the gateway and answers the client itself.
+            // A recorded status of 0 means that the gateway sent no response. The client may still have seen a 502 to
+            // 504, from a load balancer that gave up on the gateway.
             Symptom::Status(502..=504) if story.status == 0 => true,
             Symptom::Status(status) => *status == story.status,
             Symptom::BrokenLayer => story.has_failed && story.operation == "blob",

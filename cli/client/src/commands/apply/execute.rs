@@ -15,8 +15,9 @@ use super::server_state::ServerState;
 use super::steps::{Action, Plan, Step};
 use crate::find::Named as _;
 
-/// The IDs that the server assigned to objects. When a step creates an object, the new ID is added here. New registries
-/// and upstreams are keyed by their index in the file.
+/// The server's IDs of the objects that the steps of the plan refer to. A registry or upstream that is new has no ID
+/// during planning, so the plan refers to it by its index in the file. Once it is created, its ID is stored here under
+/// that index.
 struct Numbers {
     registries: HashMap<usize, u64>,
     upstreams: HashMap<usize, u64>,

@@ -15,7 +15,7 @@ use super::steps::{Action, Plan, Ref, Step, order_address_changes};
 use crate::error::ClientError;
 use crate::find::Named as _;
 
-/// Changes that the plan may contain besides creating and updating.
+/// Optional kinds of change that `roadstead apply` makes only if the user sets the flag of the same name.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Permission {
     /// Delete the registries and upstreams that are missing from the file. This affects only the groups in the file.
@@ -228,8 +228,9 @@ impl Planner<'_> {
         is_foreign.then(|| self.actual.object("upstream", &group, name))
     }
 
-    /// Checks whether a registry that allows anonymous pulls exposes an upstream of another group. If so, returns a
-    /// line for the plan, or an error unless `--open-shared-upstreams` is set.
+    /// Guards against exposing another group's upstream through a registry that allows anonymous pulls. Such an
+    /// exposure is an error, unless `--open-shared-upstreams` is set. With that flag, returns a warning line for the
+    /// printed plan. Returns `None` if nothing is exposed.
     fn opened(&self, registry: &file::Registry, upstream: Ref) -> Result<Option<String>, PlanError> {
         let current = self.actual.current_registry(&registry.group, &registry.name);
         let is_open =
@@ -259,8 +260,9 @@ impl Planner<'_> {
         Ok(order_address_changes(steps, &self.actual.upstreams))
     }
 
-    /// Decides whether the update has to send the user name and the password. The server never returns the stored
-    /// password, so it is assumed to be correct unless the user name, the URL or the token host changes.
+    /// Returns whether the update of an upstream has to include its user name and password. The server never reveals
+    /// the stored password, so it cannot be compared with the one in the file. The stored password is assumed to be
+    /// correct, unless the user name, the URL or the host that issues tokens changes.
     fn sign_in(
         &self,
         current: &FullUpstream,
@@ -309,9 +311,9 @@ impl Planner<'_> {
 
     /// Plans the steps that make a registry's list of upstreams match the list in the file.
     ///
-    /// The list may contain a new upstream of another group. That upstream exists only once a registry of its own group
-    /// has been processed. In that case, adding it to this registry is postponed: the step is appended to `later`, and
-    /// so are this registry's removals and moves.
+    /// A new upstream is created by the steps for a registry of its own group. If this registry lists a new upstream of
+    /// another group, that upstream may therefore not exist yet. The step that adds it is then appended to `later`
+    /// instead of being returned. This registry's removals and moves go to `later` too.
     fn order(&self, index: usize, created: &mut Vec<usize>, later: &mut Vec<Step>) -> Result<Vec<Step>, PlanError> {
         let registry = &self.desired.registries[index];
         let Some(names) = &registry.upstreams else { return Ok(Vec::new()) };

@@ -12,8 +12,9 @@ use crate::find::Named as _;
 /// mentions are affected.
 pub(super) fn prune(desired: &Desired, actual: &ServerState) -> Vec<Step> {
     let named = |group: u64| desired.groups().any(|other| actual.group(other) == Some(group));
-    // An upstream without a table in this file is still kept if one of the file's registries lists it, because another
-    // file may declare it. A registry whose table has no `upstreams` key keeps its current upstreams.
+    // `--prune` keeps an upstream that one of the file's registries uses, even if the file has no `[[upstream]]` table
+    // for it: another file may declare it. If a registry's table has no `upstreams` key, the registry's current
+    // upstreams on the server count as used.
     let is_declared = |upstream: &FullUpstream| {
         let is_its = |group: &str, name: &str| name == upstream.name() && actual.group(group) == Some(upstream.group());
         let listed = desired
@@ -26,9 +27,9 @@ pub(super) fn prune(desired: &Desired, actual: &ServerState) -> Vec<Step> {
             current
                 .is_some_and(|current| current.registry_upstreams.iter().any(|link| link.upstream_id == upstream.id()))
         });
-        // An upstream is also kept if a registry of another group uses it, and this file does not mention that group.
-        // That group does not own the upstream, so it cannot prevent the deletion by declaring the upstream in its own
-        // file.
+        // `--prune` also keeps an upstream that is shared with a group outside this file. That group's registry would
+        // otherwise lose the upstream, and the group has no way to prevent this, because only the owner can declare an
+        // upstream.
         let is_used_elsewhere = upstream.registry_upstreams.iter().any(|position| {
             let registry = actual.registries.iter().find(|registry| registry.id() == position.registry_id);
             registry.is_none_or(|registry| !named(registry.group()))

@@ -14,8 +14,8 @@ pub(super) enum Ref {
 }
 
 impl Ref {
-    /// The ID of the object. `created` has the IDs of new objects by their index in the file. The plan creates every
-    /// object before a step refers to it.
+    /// Returns the server's ID of the registry or upstream. For a new object, the ID is looked up in `created`, by the
+    /// object's index in the file. The entry always exists, because the plan creates an object before any step uses it.
     pub(super) fn id(self, created: &HashMap<usize, u64>) -> u64 {
         match self {
             Self::Known(id) => id,

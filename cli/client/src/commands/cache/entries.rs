@@ -12,7 +12,8 @@ use crate::names::Names;
 use crate::output::{Column, CommandOutput, cell, rows, short_image, size, time_or};
 use crate::shared_upstreams;
 
-// Not a doc comment: clap would print it instead of the description of the command.
+// The flags of `roadstead cache list`. This is not a doc comment, because clap would print a doc comment instead of the
+// description of the command.
 #[derive(Debug, clap::Args)]
 pub struct ListFlags {
     /// Only those of this upstream, by number or name

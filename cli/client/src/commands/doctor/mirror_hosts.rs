@@ -1,5 +1,5 @@
-//! The checks that `roadstead doctor` makes for public registry hosts such as `docker.io`. A host needs an upstream if
-//! clients ask this mirror for its images, or if an image pattern names it.
+//! The checks of `roadstead doctor` that concern public registry hosts such as `docker.io`. They report a host that no
+//! upstream mirrors, although clients request its images or an upstream's image patterns refer to it.
 
 use roadstead_api::{AuditQuery, FullRegistry, FullUpstream, RecordBody, Time, UNKNOWN_NAMESPACE, WITHOUT_PATH, v1};
 use roadstead_cli_common::api::{Api, ApiError};
@@ -58,9 +58,9 @@ pub(super) async fn refused_mirror_requests(api: &Api, registry: &FullRegistry, 
     for record in &records {
         let RecordBody::Pull(pull) = &record.body else { continue };
         let Some(cause) = pull.error.as_ref().and_then(|error| error.strip_prefix(UNKNOWN_NAMESPACE)) else { continue };
-        // The audit record counts only if its error text has the expected prefix, followed by a valid host. The prefix
-        // alone is not enough: other errors begin with the name of an upstream, and a user could choose a name that
-        // imitates it.
+        // `cause` is the text after "no upstream of the registry stands for", and must be a valid host. This filters
+        // out unrelated errors: those begin with the name of an upstream, and a user could give an upstream a name that
+        // begins with the same words.
         let Ok(name) = cause.trim_end_matches(WITHOUT_PATH).parse::<Namespace>() else { continue };
         if known.iter().any(|known| known == name.as_str()) || implies_hub && cause == HUB {
             continue;
@@ -80,8 +80,9 @@ pub(super) async fn refused_mirror_requests(api: &Api, registry: &FullRegistry, 
     checks
 }
 
-/// Warns if an upstream has image patterns that seem meant for Docker Hub, such as `docker.io/alpine`, but is not
-/// marked as a mirror of Docker Hub. The patterns then do not match official images such as `library/alpine`.
+/// Warns if an upstream has image patterns that look like Docker Hub names, such as `docker.io/alpine`, but is not
+/// marked as a mirror of Docker Hub. Only for such a mirror does that pattern match the real repository name,
+/// `library/alpine`.
 pub(super) fn patterns(upstreams: &[UpstreamSettings]) -> Vec<Check> {
     let is_meant_for_hub = |pattern: &&ImagePattern| {
         let is_short =
@@ -102,8 +103,9 @@ pub(super) fn patterns(upstreams: &[UpstreamSettings]) -> Vec<Check> {
     upstreams.iter().filter(|upstream| !upstream.is_docker_hub()).filter_map(warning).collect()
 }
 
-/// Converts the image name of `--pull` to the path that follows the virtual registry's prefix. The returned flag is
-/// true if the image may come from Docker Hub: its name has either no host or Docker Hub's host.
+/// Converts the image name of `--pull` to the name that is requested from the virtual registry, without the server's
+/// host and the registry's path prefix. Also returns whether the image may come from Docker Hub, which is the case
+/// unless its name has another host.
 pub(super) fn pulled(
     name: &str,
     address: &Address,

@@ -99,8 +99,9 @@ pub async fn run(
 ) -> Result<(), ClientError> {
     let machine = this_machine(variable);
     let (mut checks, registry, names) = server(api, flags.registry.as_deref()).await;
-    // The suggested client configuration needs a registry. If the lookup of the registry failed, the ID from
-    // `--registry` is used, or else ID 1, which the server creates on its first start.
+    // `address` is used to check the container clients and to suggest a configuration for them. If the virtual registry
+    // could not be fetched, the address is built from the ID in `--registry`. Without such an ID, it is built for
+    // registry 1, which every server creates on its first start.
     let address = match &registry {
         Some(registry) => Address::of_registry(api.address(), registry),
         None => Address::of(api.address(), flags.registry.as_ref().and_then(|text| text.parse().ok()).unwrap_or(1)),
@@ -254,9 +255,9 @@ async fn expiries(api: &Api, names: &Names) -> Vec<Check> {
 
 /// Reports the failing upstreams of `registry`. With `of_all`, reports every failing upstream that the caller can see.
 ///
-/// Also warns of dependency confusion: a private upstream is tried before a public one, and has no `owns` patterns to
-/// reserve its image names, so a pull can fall through to a public image. This does not fail the check, because it may
-/// be intended.
+/// Also warns of dependency confusion. If a private upstream is tried before a public one, a pull of a private image
+/// can fall through to a public image of the same name. The private upstream's `owns` setting prevents that by
+/// reserving its image names. The warning does not fail the check, because the setup may be intended.
 async fn upstream_checks(api: &Api, registry: &FullRegistry, of_all: bool, names: &Names) -> Vec<Check> {
     let all = match api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await {
         Ok(all) => all,
@@ -286,9 +287,9 @@ struct MirrorCheck {
     registry: String,
     /// Hosts of the registries that it mirrors, such as `docker.io`.
     names: Vec<String>,
-    /// Whether the registry has a single upstream, and that upstream is not declared as a mirror of any host. Mirror
-    /// requests for Docker Hub are then sent to that upstream, provided that the client's mirror URL includes the
-    /// registry's path prefix.
+    /// Whether the registry's only upstream is assumed to be Docker Hub. That is the case if the registry has a single
+    /// upstream, and no mirrored host is configured for it. The assumption applies only if the client's mirror URL
+    /// includes the registry's path prefix.
     implies_hub: bool,
     /// Whether this registry is the server's default (the `mirror_registry` setting). The default registry serves a
     /// request if the URL path has no registry prefix.

@@ -14,8 +14,9 @@ use roadstead_proto::text::shell_word;
 use super::Check;
 use super::Outcome::{Failed, Info, Passed};
 
-/// How long to wait for the test pull to appear in the audit log. This limit assumes that one server process both
-/// serves the pull and answers the query. A process records its own pulls as soon as they end.
+/// How long to wait for the test pull to appear in the audit log. A server process records its own pulls as soon as
+/// they end. In a cluster, the wait may be too short if one process serves the pull and another answers the audit
+/// query.
 const AUDITED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The container client, such as docker or podman, that `doctor` runs for a test pull, and its arguments.

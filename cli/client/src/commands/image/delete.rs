@@ -60,9 +60,11 @@ pub(crate) async fn delete(
     if missing.is_empty() { Ok(()) } else { Err(not_cached(missing.join(", "))) }
 }
 
-/// Deletes `name` from the cache. `name` is the ID of a cache entry, or an image name. An image is deleted from every
-/// virtual registry, unless `selected` or a prefix in the name picks one. Adds the IDs of the deleted entries to
-/// `deleted`, except for entries that the server removes along with them.
+/// Deletes an image or a single cache entry. `name` is an image name or the ID of an entry.
+///
+/// An image is deleted from all virtual registries, unless one is selected by `selected` or by a registry prefix in
+/// `name`. The ID of each explicitly deleted entry is added to `deleted`. The server may also remove dependent entries,
+/// such as layers, and those are not added.
 async fn delete_image(
     api: &Api,
     names: &ImageNames<'_>,
@@ -100,8 +102,8 @@ async fn delete_image(
     Ok(())
 }
 
-/// Returns the IDs of an image's cache entries at one upstream. With a tag or digest, that is a single ID, whose entry
-/// may not exist. Without one, it is all entries of the repository.
+/// Returns the IDs of an image's cache entries at one upstream. If `reference` is `None`, lists all entries of the
+/// repository. Otherwise computes the one ID for that tag or digest, without checking that the entry exists.
 async fn entries(
     api: &Api,
     action: &str,

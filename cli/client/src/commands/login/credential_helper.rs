@@ -1,5 +1,5 @@
-//! The credential helper of docker, which podman, buildah and skopeo use too. They start `docker-credential-roadstead`
-//! with an action, and exchange JSON on standard input and output
+//! Roadstead's credential helper for docker, podman, buildah and skopeo. These clients run
+//! `docker-credential-roadstead` with an action such as `get`, and exchange JSON with it on standard input and output
 //! (<https://github.com/docker/docker-credential-helpers#development>).
 
 use std::collections::BTreeMap;
@@ -37,8 +37,8 @@ const INPUT_MAX: u64 = 64 * 1024;
 /// The exact text by which a helper reports that it has no credentials. Clients then continue anonymously, but stop
 /// after any other error.
 const NOT_FOUND: &str = "credentials not found in native keychain";
-/// Time limit for getting a password from the server. Builds ask for the credentials of every registry, so an
-/// unreachable server, for example outside a VPN, delays even pulls from other registries by this time.
+/// Time limit for getting a password from the server. It is short, because an image build asks for the credentials of
+/// every configured registry. If this server is unreachable, even a build that does not use it waits this long.
 const PASSWORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]

@@ -45,10 +45,10 @@ pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, InputEr
             return Err(InputError::NoUpstreamUrl(name, known.map_or("https://registry.example", |known| known.url)));
         }
     });
-    // Decides whether the server signs in to this upstream with its own cloud identity instead of a password. Private
-    // ECR has no anonymous access, so that is the default there, unless the user name is `AWS`, which implies a
-    // password. Other clouds allow anonymous access, so the identity is used only if the user chose a well-known
-    // registry by name or set `--auth-as`.
+    // If the upstream is a cloud provider's registry, the server can sign in with its own cloud identity instead of a
+    // password. For private ECR this is the default, because ECR has no anonymous access. The exception is the user
+    // name `AWS`, which comes with a password. Other clouds allow anonymous access, so there the identity is used only
+    // if the user sets `--auth-as` or gives the name of a well-known registry.
     let cloud =
         connection.parsed_url().ok().flatten().as_ref().and_then(AuthMethod::of_cloud_at).filter(|cloud| match cloud {
             AuthMethod::Aws => connection.username.as_deref() != Some("AWS"),
@@ -73,8 +73,9 @@ pub(super) async fn run(
     if let Some(conflict) = conflict.as_ref().filter(|conflict| conflict.is_never_asked) {
         return Err(ClientError::NeverAsked(advice(api, conflict).await?));
     }
-    // `conflict` is an existing upstream for the same host. The note about it is built only after the new upstream is
-    // created, because the two may share a name. The note then has to prefix the name with the group.
+    // Builds a note for the user about `conflict`, an existing upstream for the same host. The closure is called only
+    // after the new upstream is created. If both upstreams then have the same name, the note can tell them apart by
+    // group, as in `team-a/hub`.
     let note = async || match &conflict {
         Some(conflict) => advice(api, conflict).await.map(|advice| format!("\nThe upstream {advice}.\n")),
         None => Ok(String::new()),

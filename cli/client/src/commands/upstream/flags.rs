@@ -122,8 +122,8 @@ fn read_authorities(path: String) -> Result<String, InputError> {
     std::fs::read_to_string(&path).map_err(|source| InputError::Authorities { path: path.into(), source })
 }
 
-/// Reads the file of `--counterparts`. Roadstead matches images with their hardened equivalents (such as Docker
-/// Hardened Images) automatically, and each line of the file overrides one match. `#` begins a comment.
+/// Reads the file of `--counterparts`. Each line names the hardened replacement of an image, as in `IMAGE =
+/// REPOSITORY`, and overrides the replacement that Roadstead would choose automatically. `#` begins a comment.
 fn read_counterparts(path: String) -> Result<Vec<String>, InputError> {
     if path.is_empty() {
         return Ok(Vec::new());

@@ -38,8 +38,8 @@ pub(super) async fn add(
         notes +=
             &format!("It owns {}: the upstreams after it are not asked for these names.\n", upstream.owns.join(", "));
     }
-    // The warning depends on `needs_token` and not on the registry's own `anonymous_pull` setting, because the server's
-    // `--anonymous-pull` flag opens all registries too.
+    // Warns if the registry allows anonymous pulls. They can be enabled for this registry or for the whole server.
+    // `needs_token` covers both cases, whereas the registry's `anonymous_pull` field covers only the first.
     if !registry.needs_token {
         notes += "Clients without a token can now pull its images through this registry, with the stored password.\n";
     }

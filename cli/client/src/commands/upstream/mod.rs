@@ -145,8 +145,8 @@ pub enum Command {
     },
 }
 
-/// Rejects a `--url` that the user probably meant as the upstream's URL. `--url` selects the Roadstead server, so the
-/// command would send the Roadstead token to the upstream.
+/// Rejects `--url` if the user probably meant it as the URL of the upstream. That flag is really the address of the
+/// Roadstead server. After such a mistake, the command would send the user's Roadstead token to the upstream.
 pub fn check_url_flag(
     command: &Command,
     access: &ServerAccess,

@@ -120,8 +120,8 @@ async fn create_for_login(call: Call) -> Result<Reply, ApiError> {
     let caller = &call.caller;
     let now = call.common.clock.now();
     snapshots.wait_for_signing_key().await;
-    // A GitLab job token has no known expiry. The JWT that is issued for it therefore gets the shorter of the two
-    // lifetimes, so that it does not long outlive the job.
+    // A JWT should not outlive the CI job that it is issued to, but a GitLab job token does not say when the job ends.
+    // Such a caller therefore gets the short `JWT_LIFETIME` instead of `LOGIN_TOKEN_LIFETIME`.
     let is_endless_job = caller.token().is_none() && caller.ends_at().is_none();
     let longest = if is_endless_job { limits::JWT_LIFETIME } else { limits::LOGIN_TOKEN_LIFETIME };
     let lifetime = jwt::lifetime(longest, caller.ends_at(), now);

@@ -83,8 +83,8 @@ async fn nodes(call: &DiagnosisCall) -> Vec<ClusterNode> {
 
 /// Lists the members of the raft group first. Then lists each configured node address that does not belong to a member.
 fn merged(NodeProbes { mut configured, group }: NodeProbes) -> Vec<ClusterNode> {
-    // This gateway and the raft group may know a member by different addresses. If a configured address does not
-    // answer, it may therefore belong to a member that is down. It must not be listed as an additional node.
+    // Avoids listing a node twice. This gateway's settings and the raft group may use different addresses for the same
+    // node. If a raft member is down, an unreachable address from the settings may be that same node.
     let may_be_member = group.iter().any(|status| is_silent(status) && !configured.contains_key(&status.address));
     let newest = group.iter().filter_map(|status| status.applied).max().unwrap_or_default();
     let mut nodes: Vec<ClusterNode> =

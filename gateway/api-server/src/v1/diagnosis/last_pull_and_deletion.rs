@@ -22,8 +22,8 @@ use crate::v1::reports::audit::read_error;
 
 /// How long the search for a failed pull may take while the client waits.
 const LOOK_FOR: Duration = Duration::from_secs(2);
-/// How far back to search for a successful pull. The span is short because the result comes from the audit log, which
-/// callers with the reader role may not read directly.
+/// How far back the audit log is searched for a successful pull. The span is short to limit what the search reveals:
+/// callers with the reader role may use it, but may not read the audit log itself.
 const SUCCESSES_OF: Duration = Duration::from_hours(1);
 /// Maximum number of audit records that one search reads. Records of other tags and of similar names count towards it.
 const RECORDS_MAX: usize = 1000;
@@ -54,8 +54,8 @@ async fn pulled(
     if let Some(since) = since_ms {
         let query = search(registry.id, &image.repository, Timestamp(since).max(now.before(SUCCESSES_OF)), now);
         let found = call.services.audit_reader.read(call.caller.group, &query).await.map_err(read_error)?;
-        // Only successful requests count. If this cache refuses a request, the client may still get the image from
-        // another registry, but that is not a pull through this cache.
+        // Only successful requests show that the image was pulled through this cache. After a refused request, the
+        // client may have got the image from another registry.
         pulled = found.records.iter().any(|record| {
             let RecordBody::Pull(pull) = &record.body else { return false };
             let requested = pull.requested.as_deref().and_then(|name| name.split([':', '@']).next());

@@ -28,8 +28,9 @@ fn access(story: &Story) -> Stage {
     Stage { after_ms: 0, fact, reasons: vec![reason.to_owned()], cause: None }
 }
 
-/// Picks the step that best sums up one topic of a recorded pull. A step is preferred if its text equals the summary of
-/// the whole pull. Otherwise the result is the last step for `Topic::Fetch`, and the first step for any other topic.
+/// Picks the headline for one topic of a recorded pull, from that topic's steps in `all`. This is the step whose text
+/// equals `story.summary`, if there is one. Otherwise it is the last step for `Topic::Fetch`, and the first step for
+/// any other topic.
 fn result<'a>(story: &Story, topic: Topic, all: &[&'a Step]) -> Option<&'a Step> {
     let usual = if topic == Topic::Fetch { all.last() } else { all.first() };
     all.iter().rfind(|step| step.text == story.summary).or(usual).copied()

@@ -88,23 +88,24 @@ async fn why_without_token(call: AnonymousCall, query: WhyQuery) -> Result<Reply
     Reply::json(&find_cause(query, None, |query| search_anonymous(&call, query)).await)
 }
 
-/// A user supplies an error text, and this finds the matching record of a failed pull. If no recent record matches, it
-/// looks for any recent failure of the same image. The texts can differ: when a mirror fails, the client tries the next
-/// registry and prints only that registry's error.
+/// Finds the recorded failed pull that explains an error text from a user. If no recent record matches the text, any
+/// recent failure of the same image is used. This is needed because a client hides the error of a failed mirror: it
+/// tries the next registry, and prints only that registry's error.
 async fn find_cause<F: Future<Output = (FoundStories, bool)>>(
     query: StoryQuery,
     caller: Option<&AuthenticatedPrincipal>,
     search: impl Fn(StoryQuery) -> F,
 ) -> Why {
     let (found, is_complete) = search(query.clone()).await;
-    // When Roadstead fails as a mirror, the client tries the next registry and prints only that registry's error.
+    // The user's error text may not come from Roadstead: if a mirror fails, the client tries the next registry and
+    // prints only that registry's error. So recent failures of the same image are searched too.
     let since = query.now.before(limits::RECENT_FAILURE_AGE);
     let is_from_hub = query.terms.is_from_docker_hub();
     let hint = if is_from_hub { NAME_THE_IMAGE } else { "" };
     let has_recent = found.stories.iter().any(|story| story.at >= since);
     if let Some(terms) = query.terms.at_mirror().filter(|_| is_from_hub || !has_recent) {
-        // If the error text is from Docker Hub, Docker used this cache as a mirror first. Docker sends no token to a
-        // mirror, so only anonymous pulls are searched.
+        // An error text from Docker Hub suggests that Docker tried this cache as a mirror, failed, and fell back to
+        // Docker Hub. Docker sends no token to a mirror, so only anonymous pulls are searched.
         let account = is_from_hub.then(|| ANONYMOUS.to_owned());
         let recent = StoryQuery { terms: terms.clone(), account, last_failures_since: Some(since), ..query.clone() };
         let (mut found, is_complete) = search(recent).await;
@@ -130,8 +131,8 @@ async fn search_anonymous(call: &AnonymousCall, query: StoryQuery) -> (FoundStor
     let _slot = call.services.story_searches.take(&None).await;
     tokio::time::sleep(ANONYMOUS_SEARCH_PAUSE).await;
     let (FoundStories { mut stories, .. }, is_complete) = call.services.stories.search(&query).await;
-    // Filtering by address is not enough, because all clients behind an untrusted proxy share one address. Only
-    // failures at registries that allow anonymous pulls are returned.
+    // An anonymous caller gets only the failed pulls from its own IP address, but clients behind a proxy can share that
+    // address. The result is therefore also limited to registries that allow anonymous pulls.
     stories.retain(|story| story.registry.map_or(is_anonymous_pull_on, is_open));
     (FoundStories { stories, ..FoundStories::default() }, is_complete)
 }
@@ -183,9 +184,9 @@ fn summary_at_client(cause: Cause) -> &'static str {
     }
 }
 
-/// A path prefix selects the virtual registry. This returns a hint if that prefix was probably mistyped in a failed
-/// pull. The gateway reads an unknown prefix as part of the repository name. The first segment was probably meant as a
-/// prefix if `library` or a host name follows it.
+/// Returns a hint if a failed pull probably has a mistyped registry prefix, such as `cj/library/alpine` for
+/// `ci/library/alpine`. The gateway treats an unknown prefix as part of the repository name. Such a name is recognised
+/// by its second segment, which is `library` or a host name.
 fn unknown_prefix(story: &story::Story) -> Option<String> {
     let (first, rest) = story.repository.as_ref()?.as_str().split_once('/')?;
     let (second, _) = rest.split_once('/')?;

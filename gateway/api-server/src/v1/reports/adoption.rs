@@ -38,8 +38,8 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn show(call: ReportCall, query: AdoptionQuery) -> Result<Reply, ApiError> {
-    // The change counter is read before the configuration. Otherwise a report from an outdated configuration could be
-    // cached as current.
+    // The cached report is labelled with the number of configuration changes so far. That number must be read before
+    // the configuration. Otherwise a change between the two reads would make an outdated report look current.
     let source = CountSource { changes: call.common.changes.load(Ordering::Relaxed), entries: Vec::new() };
     let configuration = call.configuration().await?;
     let mut group = listed_group(&call, &configuration, query.group_id.as_ref())?;

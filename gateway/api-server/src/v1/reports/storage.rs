@@ -79,8 +79,8 @@ struct Count {
     objects: u64,
     bytes: u64,
     shared_bytes: u64,
-    /// The second field is the time of the last use. The first is true if that time comes from a manifest. The use of
-    /// layers counts only if no manifest is stored, because other images may share the layers.
+    /// The last use, as `(is_from_manifest, time)`. The flag comes first, so that `max` prefers the use of a manifest
+    /// to that of a layer. A layer may have been used by another image.
     last_used: (bool, Timestamp),
 }
 
@@ -116,8 +116,8 @@ impl Counts {
                 has_others = self.knows_others;
                 continue;
             };
-            // Prefers the time of the last use through this upstream and repository. The object's overall time of last
-            // use may come from another group.
+            // Takes the time at which the object was last used through this upstream and repository, if that is known.
+            // The object's overall `last_used` is only a fallback, because it includes uses by other groups.
             let used = object.last_uses.get(at).copied().unwrap_or(object.stored.last_used);
             let mut add = |user| {
                 let last_used: &mut Timestamp = users.entry(user).or_default();

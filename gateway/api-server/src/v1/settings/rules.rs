@@ -34,8 +34,9 @@ async fn replace(call: Call, RuleList { rules, if_updated_at }: RuleList) -> Res
     let attempt = Command::UpdateUpstream { id: upstream.id, settings: upstream.settings.clone(), if_updated_at: None };
     call.refuse_if_changed(&attempt, if_updated_at.as_ref(), Some(upstream.updated_at)).await?;
     let with_rules = |upstream: &Upstream| {
-        // Repeats the `if_updated_at` check, because this closure runs again if a concurrent change conflicts with this
-        // one. A failure here needs no audit record, because that conflict is already recorded.
+        // After a conflict with a concurrent change, `amend` calls this closure again with the newer upstream. The
+        // client's `if_updated_at` must then be checked again. A failure is not written to the audit log, because the
+        // conflict is already there.
         check_unchanged(if_updated_at.as_ref(), Some(upstream.updated_at))?;
         let mut settings = upstream.settings.clone();
         settings.rules = rules.clone();

@@ -49,8 +49,8 @@ pub(crate) fn used_by(configuration: &Configuration, group: GroupId) -> HashSet<
     configuration.links.iter().filter(|link| registries.contains(&link.registry)).map(|link| link.upstream).collect()
 }
 
-/// The API form of an upstream. A caller from another group sees only the settings that apply to that group. It sees
-/// neither the upstream's account nor the registries of other groups.
+/// Converts an upstream to its API form. A caller outside the owning group sees only the settings that apply to the
+/// caller's group. The upstream's account and the registries of other groups are hidden from such a caller.
 fn shown(
     call: &SettingsCall,
     configuration: &Configuration,
@@ -80,8 +80,8 @@ fn reply(call: &SettingsCall, configuration: &Configuration, upstream: &Upstream
     Reply::json(&shown(call, configuration, &call.services.failures.sources(), &pull_limits(call), upstream))
 }
 
-/// The pull rate limit that each upstream reported most recently. Only requests made for groups that the caller may see
-/// are considered.
+/// Returns the pull rate limit that each upstream reported most recently. A limit is left out if it was reported in
+/// response to a group that the caller may not see.
 fn pull_limits(call: &SettingsCall) -> HashMap<UpstreamId, PullLimit> {
     let snapshot = call.common.snapshots.current();
     let views = snapshot.upstreams().filter(|view| call.caller.can_see(view.pulling_group()));
@@ -102,8 +102,8 @@ fn pull_limits(call: &SettingsCall) -> HashMap<UpstreamId, PullLimit> {
     limits.collect()
 }
 
-/// The upstream's current failure, if any. Failures are recorded per group. A group's failure counts only if that group
-/// uses the upstream and is visible to the caller.
+/// Returns the upstream's current failure, if any. Failures are recorded separately for each group. This considers only
+/// the groups that use the upstream and that the caller may see.
 pub(crate) fn failure(
     call: &Call,
     configuration: &Configuration,

@@ -29,8 +29,8 @@ const FAR_BYTES: u64 = 4 * 1024 * 1024;
 /// Limits the total size of the ranges that are fetched ahead of a blob's running download. The limit is the blob's
 /// size divided by this, but at least `SMALL_BYTES`.
 const PART_OF_THE_BLOB: u64 = 8;
-/// Each range that is fetched ahead of a running download counts as at least this many bytes against its blob's limit.
-/// This bounds the number of tiny requests.
+/// Only a limited number of bytes per blob may be fetched ahead of its running download. Each range request counts as
+/// at least this many bytes, so that the limit also bounds the number of tiny requests.
 const REQUEST_BYTES: u64 = 64 * 1024;
 const MEMORY_BYTES: usize = 16 * 1024 * 1024;
 /// Time limit for fetching a range. It is short, because the client gets no response headers until then.
@@ -65,9 +65,10 @@ impl FarRanges {
         let size = source.size?;
         let view = permit.registry().upstream(source.upstream)?;
         let digest = download.digest();
-        // After a download has failed its digest check, the client retries with a range for the last bytes. Serving
-        // that range unverified would complete the damaged blob. Other gateways do not know of the failure: if the
-        // retry goes there, only the client's own check of the digest finds the damage.
+        // Ranges are served unverified, so none is fetched if a download of this blob has just failed. After a failed
+        // digest check, the client has all but the last bytes of a damaged blob, and retries with a range for them.
+        // Serving that range would complete the damaged blob. If the retry reaches another gateway, only the client's
+        // own digest check finds the damage.
         let has_failed = self
             .metadata
             .failures

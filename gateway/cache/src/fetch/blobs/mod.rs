@@ -193,9 +193,10 @@ impl Blobs {
                 Ok(UpstreamAnswer::Here(source)) if bypasses_store && source.object().is_some() => {
                     self.downloads.remove(&download)
                 }
-                // This request has joined a download that failed, but the cause may not apply to it, so the loop starts
-                // a new download. A prefetch may have failed for a reason that no longer exists. A proxy loop error
-                // depends on the headers of the client that started the download.
+                // This request joined a download that another request had started, and the download failed. The loop
+                // tries again with a new download if the failure may not apply to this request. That is so for a
+                // prefetch, whose failure may be outdated, and for a proxy loop error, which depends on the other
+                // request's headers.
                 Err(error) if !is_first && (download.priority().began_as_prefetch() || error.is_loop()) => {
                     self.downloads.remove(&download)
                 }
@@ -232,8 +233,9 @@ impl Blobs {
             }
             let deadline = Deadline::of_one(permit.requester(), self.timeouts.answer);
             let answer = match probe(&self.client, view, repository, digest, target.size, &deadline).await {
-                // If no manifest refers to a small blob, the blob may itself be a manifest. Manifests must not be
-                // served as blobs. That can only be seen from the content, so the blob is downloaded.
+                // The blob is downloaded if the upstream states no size, or if the blob may really be a manifest: it is
+                // small, and no manifest refers to it. Manifests must not be served as blobs, and only the content
+                // shows which it is.
                 UpstreamAnswer::Here(size)
                     if size.is_none_or(|size| target.size.is_none() && size <= POSSIBLE_MANIFEST_MAX_BYTES) =>
                 {

@@ -59,14 +59,14 @@ impl<'a> BlobCandidates<'a> {
         }
     }
 
-    /// Whether the blob can be copied from another region for this upstream. The upstream must be known to have the
-    /// blob in this repository, and a region with a copy must be readable now.
+    /// Whether the blob can be copied from another region's bucket instead of being downloaded from the upstream
+    /// `view`. The bucket must be readable now, and the upstream must be known to have the blob in this repository.
     pub(super) fn has_copy(&self, view: &UpstreamView) -> bool {
         self.looked_up.access(view).is_some() && self.regions.may_have(&self.looked_up.elsewhere.copies)
     }
 
-    /// Whether the digest is a manifest at this upstream. This is taken from the descriptor in a parent manifest.
-    /// Without a descriptor, it depends on whether the content was fetched as a manifest.
+    /// Whether the digest is known to be a manifest at this upstream, and not a blob. If a parent manifest refers to
+    /// the digest, its descriptor decides. Otherwise the digest is a manifest if it was once fetched as one.
     fn is_manifest(&self, view: &UpstreamView) -> bool {
         let Self { metadata, permit, digest, looked_up, .. } = *self;
         let named = metadata.descriptor(view, permit.repository(), digest).map(|child| child.kind);

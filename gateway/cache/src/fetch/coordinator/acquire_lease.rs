@@ -81,17 +81,17 @@ impl LeaseAcquirer {
         self.without_metadata(download)
     }
 
-    /// The next state of a download while the metadata store accepts no writes, and so grants no download leases. Each
-    /// gateway then downloads for its own clients. Such outages are rare and short, so a fallback election of one
-    /// gateway would cost more than the duplicate downloads.
+    /// Returns the next state of a download while the metadata store accepts no writes. The store then cannot choose
+    /// one gateway to download the blob, so each gateway downloads it for its own clients. Such outages are too rare
+    /// and short to justify a second way of choosing that gateway.
     fn without_metadata(&self, download: &Download) -> State {
         // No client waits for a prefetch, so it is not worth a download that other gateways may repeat.
         if download.priority().is_prefetch() {
             return end(download, DownloadState::Failed(FetchError::Abandoned));
         }
-        // Notes the metadata revision at which the download began, so that its result is discarded if the cache is
-        // purged after that. A lease would supply the revision. Without one, the latest revision known to this gateway
-        // is used.
+        // Notes the metadata revision at which the download began, so that a later purge of the cache also discards its
+        // result. The revision normally comes with the download lease. There is no lease here, so the latest revision
+        // known to this gateway is used.
         download.began_at(self.snapshots.applied_revision());
         State::Lead(Coordination::Deferred(self.session.provisional_token()))
     }
@@ -119,8 +119,9 @@ impl LeaseAcquirer {
         until: Instant,
     ) -> Option<State> {
         let has_no_listener = holder.address.is_empty();
-        // A prefetch ends here, because the gateway that holds the download lease stores the blob for all gateways. A
-        // client's download fails if that gateway accepts no connections from peers and has not finished in time.
+        // Another gateway is downloading the blob and will store it, so a prefetch has nothing left to do. A client's
+        // request fails only if the blob cannot be streamed from that gateway (it has no listener for peers) and the
+        // deadline `until` has passed.
         if download.priority().is_prefetch() || (has_no_listener && Instant::now() >= until) {
             return Some(end(download, DownloadState::Failed(FetchError::Elsewhere)));
         }
@@ -146,8 +147,9 @@ impl LeaseAcquirer {
         }
     }
 
-    /// The next state if the metadata reports the blob as stored. `None` if this gateway knows that the object is
-    /// unreadable: the caller then asks for a lease to replace it.
+    /// Returns the next state of a download if the metadata store says that the blob is already stored. Returns `None`
+    /// if this gateway has found the stored object unreadable. The caller then asks for the right to download the blob
+    /// again and replace that object.
     fn with_stored(&self, download: &Download, (location, access): (BlobLocation, ContentAccess)) -> Option<State> {
         let token = location.key.token;
         if self.metadata.is_unreadable(&location.key) && download.set_replaces(token) != Some(token) {
@@ -156,9 +158,9 @@ impl LeaseAcquirer {
         Some(State::ReadFromStore(Box::new(AccessibleContent { access, location: Some(location) })))
     }
 
-    /// Checks whether the blob was stored for another repository while this gateway was acquiring the download lease.
-    /// If so, a HEAD request to the upstream replaces the download. The metadata is read linearizably, because the
-    /// nearest node may not have the result of the previous download yet.
+    /// Checks whether the blob was stored for another repository while this gateway was waiting for the right to
+    /// download it. In that case no download is needed: a HEAD request confirms that this repository has the blob too.
+    /// The read is linearizable, because a stale read could miss a download that has just finished.
     async fn stored_meanwhile(&self, download: &Download) -> UpstreamAnswer<Option<AccessibleContent>> {
         let target = download.target();
         let views = std::slice::from_ref(&target.view);

@@ -150,8 +150,8 @@ impl Follower {
                     download.enter(DownloadState::NotHere(not_here));
                     break;
                 }
-                // The gateway that was downloading the blob has given up, or its "not found" applies to a different
-                // repository. This gateway then tries to download the blob itself.
+                // Either the other gateway has given up its download, or it got "not found" for a different repository
+                // than this request's. In both cases, this gateway tries to download the blob itself.
                 FollowEvent::NotHere(..) | FollowEvent::Gone => return Err(FollowError::HandedOver),
                 // The download has failed on another gateway. The cause may be that gateway's network, so this gateway
                 // tries to download the blob itself.
@@ -170,9 +170,9 @@ impl Follower {
         Ok(State::Ended)
     }
 
-    /// Whether the repository of `target` may read a blob that another gateway downloads for `upstream` and
-    /// `repository`. If the repositories differ, the upstream of `target` has to confirm that it has the blob.
-    /// `is_begun` skips that confirmation, because it was obtained when the transfer began.
+    /// Decides whether `target` may use the bytes that another gateway is downloading from `upstream` and `repository`.
+    /// If `target` is for a different repository, its own upstream must confirm that it has the blob too. `is_begun`
+    /// means that the transfer is already running, so this was confirmed earlier.
     async fn may_read(
         &self,
         target: &BlobTarget,
@@ -190,9 +190,9 @@ impl Follower {
         if is_begun { Admission::Admitted } else { self.access.confirms(target, size).await }
     }
 
-    /// Returns the next message from the gateway that is downloading the blob. Before waiting for it, makes the bytes
-    /// received so far available to local clients. `None` if this process is shutting down and already has the whole
-    /// blob, so that only the message about its storage is missing.
+    /// Returns the next message from the gateway that is downloading the blob. Before waiting, this makes the bytes
+    /// received so far available to local clients. Returns `None` if this process is shutting down and already has the
+    /// whole blob. It then does not wait to learn where the blob was stored.
     async fn next_event(
         &self,
         events: &mut PeerFollower,

@@ -13,8 +13,9 @@ use crate::fetch::in_flight::{Download, DownloadState, Followable};
 /// How long a gateway waits after giving up a download, so that another gateway can acquire the download's lease first.
 /// It can be short, because the other gateways are notified at once.
 const HAND_OVER_PAUSE: Duration = Duration::from_millis(500);
-/// How often a download may move to another gateway without progress. If the third gateway receives nothing either, the
-/// cause is the upstream. That gateway keeps the download until it times out, so that a slow upstream can still answer.
+/// How many times a stalled download may be passed on to another gateway. If three gateways in a row receive nothing,
+/// the upstream must be the cause. The third gateway then keeps waiting until its timeout, in case the upstream is only
+/// slow.
 const LEADER_CHANGES_MAX: u32 = 2;
 
 /// Counts how often a download has moved to another gateway without receiving any further bytes.

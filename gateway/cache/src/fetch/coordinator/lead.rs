@@ -55,12 +55,12 @@ pub struct Leader {
     pub objects: Arc<StoredObjects>,
     pub timeouts: Timeouts,
     pub metrics: CacheMetrics,
-    /// Cancelled when the process drains.
+    /// Cancelled when the process begins to shut down.
     pub draining: CancellationToken,
 }
 
-/// The context of one attempt by this gateway to download a blob from the upstream. There can be several attempts,
-/// because a download can move to another gateway and back.
+/// The context of one attempt by this gateway to download a blob from the upstream. A download can need several
+/// attempts: another gateway may take it over, and later hand it back.
 #[derive(Clone, Copy)]
 struct Turn<'a> {
     download: &'a Download,
@@ -116,8 +116,8 @@ impl Leader {
         let unrecorded = self.metrics.unrecorded.begin();
         let running = self.metrics.downloads_running.begin();
 
-        // Download the missing bytes. This is skipped if another gateway has already sent the whole blob without
-        // storing it.
+        // Download the missing bytes. None are missing if this gateway has already received the whole blob from another
+        // gateway, and that gateway has not stored it.
         let turn = Turn { download, lease: coordination.lease(), changes };
         let downloaded =
             if writer.is_verified() { Ok(false) } else { self.download(turn, writer, &mut destination).await };
@@ -135,7 +135,7 @@ impl Leader {
             }
         };
 
-        // Store the blob, unless it was uploaded during the download.
+        // Store the blob. Nothing is left to do if it was already uploaded to the object store while it arrived.
         let Some(content) = writer.take_verified() else { return State::failed(download, FetchError::Abandoned) };
         let object = content.temp_file.as_ref().map(|temp_file| *temp_file.key()).or(destination.object());
         let size = content.size;
@@ -244,8 +244,8 @@ impl Leader {
         };
         download.enter(DownloadState::Receiving { size: body.size });
         destination.resize(body.size);
-        // `create_temp_file` returns an error only for a prefetch. No client reads a prefetch, so it is abandoned if
-        // its bytes cannot be written to the object store.
+        // If the temporary file cannot be created, a client's download continues without it, but a prefetch fails here.
+        // The only purpose of a prefetch is to store the blob.
         let temp_file = self.create_temp_file(download, destination.object().as_ref(), body.size).await;
         writer.open(body.size, temp_file.map_err(|_| FetchError::Spool(SpoolError::Unread))?);
         Ok(UpstreamAnswer::Here(body))
@@ -255,8 +255,9 @@ impl Leader {
         UpstreamDownload { client: &self.client, ranges: self.ranges.as_ref(), timeouts: self.timeouts, download }
     }
 
-    /// Opens another region's copy of the blob at `offset`. This requires a record that the upstream has the blob in
-    /// this repository. If the copy breaks off, the upstream is asked for the rest.
+    /// Opens another region's copy of the blob at `offset`. Returns `None` if no copy can be opened, or if the metadata
+    /// does not confirm that the requested repository contains the blob. If reading the copy fails midway, the rest is
+    /// downloaded from the upstream.
     async fn open_copy(&self, download: &Download, offset: u64) -> Option<BlobBody> {
         if self.regions.is_empty() {
             return None;
@@ -279,9 +280,11 @@ impl Leader {
         Some(BlobBody { offset, size, body: body.boxed(), is_from_upstream: false, ranges_at: None })
     }
 
-    /// Completes when this gateway should leave the download to another one: the download has stalled, the process is
-    /// shutting down, or the download lease is lost. Before the response body has begun, only a stall counts. Never
-    /// completes for a download without a lease, because no other gateway can take that over.
+    /// Completes when another gateway should take over the download. That is the case if the download has stalled, if
+    /// this gateway is shutting down while others stream from it, or if it has lost its lease (the exclusive right to
+    /// download the blob). Until the response body has begun (`has_body`), only a stall is detected.
+    ///
+    /// Never completes for a download without a lease, because such a download cannot be taken over.
     async fn interrupted(&self, Turn { download, lease, changes }: Turn<'_>, has_body: bool) -> Interruption {
         let Some(lease) = lease else { return std::future::pending().await };
         let is_drained = async {

@@ -82,9 +82,9 @@ impl Coordinator {
                     self.leader.lead(download, coordination, &mut changes, &mut writer).await
                 }
                 State::Follow { holder, lost_at } => {
-                    // While this gateway streams the blob from another gateway, the download does not count against the
-                    // limit on upstream downloads. The other gateway may itself be waiting for a download here, so that
-                    // could deadlock.
+                    // This gateway now streams the blob from another gateway, so it frees its slot in the limit on
+                    // upstream downloads. Otherwise two gateways could deadlock: each could fill its slots with
+                    // downloads that wait for the other.
                     drop(slot.take());
                     let _following = self.limits.follow(download.requesters(), source).await;
                     // While this gateway streams the blob from another gateway, no gateway may stream it from here.

@@ -13,7 +13,8 @@ use crate::fetch::in_flight::verifying_writer::VerifyingWriter;
 use crate::fetch::in_flight::{Download, DownloadState};
 use crate::metadata_cache::AccessibleContent;
 
-/// Ends a download whose blob turned out to be stored. The bytes that its readers lack are read from the object store.
+/// Finishes a running download from the object store, after the blob has turned out to be stored there already. Only
+/// the bytes that have not arrived yet are read.
 pub(super) async fn read_from_store(
     store: &dyn BlobStore,
     access: &ContentAccessChecker,

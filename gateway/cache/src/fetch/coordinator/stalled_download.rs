@@ -8,21 +8,24 @@ use roadstead_upstream::UpstreamClient;
 use super::hand_over::LeaderChanges;
 use crate::fetch::in_flight::Download;
 
-/// How often the progress of a download is checked within the stall timeout.
+/// A download counts as stalled after this many consecutive checks without progress. The checks are spread evenly over
+/// the stall timeout.
 const STALL_CHECKS: u32 = 6;
 
-/// Completes when a download has made no progress for `limit` while other gateways are streaming it from this one. One
-/// of them may have a better connection to the upstream. Sending bytes to these gateways counts as progress, so that
-/// they get all downloaded bytes before one of them takes over.
+/// Completes when a download has made no progress for `limit`, provided that other gateways are streaming it from this
+/// gateway. One of those gateways can then take over, and may have a better connection to the upstream.
+///
+/// Sending bytes to the other gateways also counts as progress. They therefore receive everything that was downloaded
+/// before the takeover.
 pub(super) async fn stalled(download: &Download, client: &UpstreamClient, limit: Duration, changes: &LeaderChanges) {
     let mut last = None;
     let mut checks = 0;
     loop {
         download.followed().await;
         let progress = download.transferred();
-        // Another gateway would do no better in three cases, so they do not count as a stall. The download is buffered
-        // only in memory and waits for slow clients, the upstream limits the rate, or the upstream is still preparing
-        // the blob.
+        // A pause does not count as a stall if another gateway would have to wait too. The download may be waiting for
+        // slow clients because it cannot buffer on disk, or for a rate limit to end, or for the upstream to prepare the
+        // blob.
         let is_waiting = download.spool().is_unbacked()
             || client.is_rate_limited(&download.target().view)
             || download.is_being_prepared.load(Ordering::Relaxed);

@@ -20,7 +20,8 @@ pub(crate) enum State {
     /// Streams the blob from the other gateway that is downloading it.
     Follow {
         holder: Holder,
-        /// Since when the other gateway has been unreachable, if earlier attempts to stream from it have failed.
+        /// The time at which the other gateway became unreachable. `None` unless an earlier attempt to stream from it
+        /// has failed.
         lost_at: Option<Instant>,
     },
     /// Streaming from the gateway that holds the download lease has failed. This gateway requests the lease again, and
@@ -53,9 +54,10 @@ pub(crate) enum Coordination {
     /// This gateway holds the lease (the exclusive right to download the blob) and stores the blob. Other gateways can
     /// stream a download only in this case.
     Leased(HeldLease),
-    /// The metadata store accepts no writes, so no download lease is available. The blob is served to local clients,
-    /// stored under a key with this random token, and recorded when the metadata store is back. If other gateways store
-    /// it too, the first record wins and the other objects are deleted.
+    /// The gateway downloads without a lease (the exclusive right to download the blob), because the metadata store
+    /// accepts no writes. It stores the blob under a key that contains this random token, and records that key when the
+    /// metadata store is back. If several gateways do so, the copy that is recorded first is kept and the others are
+    /// deleted.
     Deferred(FencingToken),
     /// The blob is served to local clients and not stored. Either another gateway has the exclusive right (lease) to
     /// download and store it, or no such lease can be obtained.

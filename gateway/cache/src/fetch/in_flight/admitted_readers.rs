@@ -12,8 +12,8 @@ use crate::fetch::blob_target::BlobTarget;
 #[derive(Debug, Default)]
 pub(super) struct AdmittedReaders {
     by_repository: HashMap<(UpstreamId, RepositoryName), AdmittedReader>,
-    /// Whether the downloaded blob is already recorded in the metadata. If a repository is added after that, the caller
-    /// has to record that the repository may use the blob.
+    /// Whether the downloaded blob is already recorded in the metadata. Repositories that joined the download earlier
+    /// are recorded with it. A repository that joins later needs its own write to the metadata.
     is_recorded: bool,
 }
 
@@ -21,8 +21,8 @@ pub(super) struct AdmittedReaders {
 #[derive(Debug, Clone)]
 pub(crate) struct AdmittedReader {
     pub(crate) target: BlobTarget,
-    /// The revision of the metadata before the upstream was asked for the blob. If the repository's cache was cleared
-    /// at a later revision, its right to use the blob is not recorded.
+    /// The revision of the metadata just before the upstream was asked for the blob. It is used to detect that the
+    /// repository's cache was cleared during the download. In that case the blob is not cached for the repository.
     pub(crate) began: Revision,
 }
 

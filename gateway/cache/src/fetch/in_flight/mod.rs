@@ -66,7 +66,7 @@ impl FollowerGuard {
 
     /// Completes when this gateway stops offering the download to other gateways.
     pub(super) async fn dismissed(&self) {
-        // The sender belongs to the download, which this guard keeps alive.
+        // The error is ignored: `wait_for` fails only if the sender is dropped, and this guard keeps the sender alive.
         drop(self.0.followable.subscribe().wait_for(|now| *now != Followable::Yes).await);
     }
 }
@@ -82,21 +82,23 @@ pub(super) struct Download {
     /// The request that started the download.
     target: BlobTarget,
     pub(super) source: SourceId,
-    /// The value of the cache's invalidation counter when the blob was requested. If the cache is cleared after that,
-    /// the result of the download is not cached.
+    /// The value of the in-memory cache's invalidation counter when the blob was requested. It is used to detect that
+    /// the cache was cleared during the download. The result is then not added to that cache.
     generation: CacheGeneration,
     priority: DownloadPriority,
     spool: Arc<Spool>,
     progress: watch::Sender<DownloadProgress>,
     followable: watch::Sender<Followable>,
     storage_result: watch::Sender<StorageResult>,
-    /// The metadata revision at which the upstream was first asked for the blob, by this gateway or by the one relaying
-    /// the bytes. `u64::MAX` until then. If the cache is cleared at a later revision, the download is not recorded.
+    /// The revision of the metadata when any gateway first asked the upstream for the blob, or `u64::MAX` before that.
+    /// It is used to detect that the cache was cleared during the download. The blob is then not recorded in the
+    /// metadata.
     began: AtomicU64,
     /// Identifies the stored copy of the blob that this download replaces, if that copy is missing or damaged.
     replaces: Mutex<Option<FencingToken>>,
-    /// Set if the blob is copied from another region's bucket. Holds the metadata record that lets the repository use
-    /// the blob. If the copy breaks off, the rest of the bytes come from an upstream.
+    /// Set if the blob is copied from another region's bucket instead of the upstream. The value is the metadata record
+    /// that allows the requested repository to use the blob. It stays set if the copy fails midway and the upstream
+    /// sends the rest.
     copied: OnceLock<ContentAccess>,
     /// The clients that requested the blob.
     requesters: Requesters,
@@ -173,7 +175,8 @@ impl Download {
         &self.requesters
     }
 
-    /// The cache status of a request. `is_first` is set if the request started the download.
+    /// The `Cache-Status` of a request that reads this download. `is_first` is true if that request started the
+    /// download, and false if it joined later.
     pub(super) fn cache_status(&self, is_first: bool) -> CacheStatus {
         match is_first {
             false => CacheStatus::Collapsed,
@@ -185,8 +188,8 @@ impl Download {
     /// Notes that the blob is copied from another region's bucket. `access` is the metadata record that lets the
     /// repository use the blob.
     pub(super) fn copies_under(&self, access: ContentAccess) {
-        // `set` fails if the download has opened a copy before. The error is ignored, because `access` is the same both
-        // times.
+        // `set` fails if this method was already called for this download. The error is ignored, because both calls
+        // pass the same `access`.
         let _ = self.copied.set(access);
     }
 
@@ -205,8 +208,8 @@ impl Download {
         self.replaces.lock().replace(object)
     }
 
-    /// Notes that the upstream is asked for the blob while the metadata is at `revision`. The earliest revision is
-    /// kept.
+    /// Notes the `revision` that the metadata had when the upstream was asked for the blob. If this is called several
+    /// times, the earliest revision is kept.
     pub(super) fn began_at(&self, revision: Revision) {
         self.began.fetch_min(revision.0, Ordering::Relaxed);
     }
@@ -245,8 +248,8 @@ impl Download {
         drop(self.followers.subscribe().wait_for(|followers| *followers > 0).await);
     }
 
-    /// Three byte counts: received, sent on to other gateways, and received a second time after the download was
-    /// resumed.
+    /// Returns three totals, in this order: the bytes received, the bytes sent to other gateways, and the bytes
+    /// received twice because the upstream ignored a `Range` header.
     pub(super) fn transferred(&self) -> (u64, u64, u64) {
         (self.progress.borrow().received, self.relayed.load(Ordering::Relaxed), self.repeated.load(Ordering::Relaxed))
     }

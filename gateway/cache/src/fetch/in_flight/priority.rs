@@ -37,8 +37,9 @@ impl DownloadPriority {
         !*self.is_requested.borrow()
     }
 
-    /// The size that the body of a prefetch must have, according to the manifest. Enforcing it keeps a manifest from
-    /// causing a larger download than it states. `None` once a client has requested the blob.
+    /// The blob size that the manifest states, while this download is a prefetch. A prefetch must have exactly this
+    /// size, so that a manifest cannot trigger a huge download by stating a small size. `None` once a client has
+    /// requested the blob.
     pub(crate) fn required_size(&self) -> Option<u64> {
         self.prefetch.filter(|_| self.is_prefetch())
     }

@@ -54,9 +54,9 @@ pub(crate) enum ReadLimit {
     Released(Option<u64>),
     /// All received bytes: for other gateways.
     Received,
-    /// For the upload to the store: only complete parts of the multipart upload. An upload allocates memory for each
-    /// part that it begins, and must not hold that memory while the upstream is slow. The value is the blob size that
-    /// was announced to the upload.
+    /// For the multipart upload to the object store: the upload may read a part only once the whole part has arrived.
+    /// Otherwise it would hold a part's buffer in memory while it waits for a slow upstream. The value is the blob size
+    /// that the upload expects, if known.
     Parts(Option<u64>),
 }
 

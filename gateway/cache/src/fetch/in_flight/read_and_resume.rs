@@ -22,8 +22,9 @@ use super::verifying_writer::VerifyingWriter;
 use crate::fetch::blob_target::BlobTarget;
 use crate::fetch::error::{FetchError, upstream_fault};
 
-/// After this many failed range requests to resume a download, one attempt requests the whole blob instead. Earlier
-/// failures may just be due to an expired signed URL or a brief outage.
+/// A broken download is resumed with a range request. After this many range requests have failed, the gateway requests
+/// the whole blob once instead. It does not do so sooner, because a single failure may just be an expired signed URL or
+/// a brief outage.
 const RANGE_REFUSALS_MAX: u32 = 3;
 
 pub(crate) struct UpstreamDownload<'a> {
@@ -252,8 +253,8 @@ impl UpstreamDownload<'_> {
     }
 }
 
-/// Whether the `Range` header may be the cause of a fault. A status of 502 or above means that the server is
-/// unavailable.
+/// Whether a request may have failed because the upstream rejects its `Range` header. False for a status of 502 or
+/// above, which indicates an outage instead.
 fn may_refuse_range(fault: &UpstreamFault) -> bool {
     match fault {
         UpstreamFault::Status { status, .. } | UpstreamFault::RedirectTarget(status, _) => status.as_u16() < 502,

@@ -21,7 +21,8 @@ pub(crate) struct RetryBudget {
     /// The initial and the maximum pause between attempts to resume the download.
     pauses: (Duration, Duration),
     left: u32,
-    /// The number of received bytes for which further attempts were already granted.
+    /// A download earns another attempt for every `RESUME_EARNED_BY` bytes that it receives. This is the offset up to
+    /// which bytes have already been counted for that.
     earned_to: u64,
     /// Consecutive attempts without progress.
     without_progress: u32,

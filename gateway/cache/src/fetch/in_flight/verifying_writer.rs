@@ -48,8 +48,8 @@ use crate::fetch::spool::{Spool, SpoolError, failed};
 static REFUSED: LogLimit = LogLimit::new();
 static NO_ROOM: LogLimit = LogLimit::new();
 
-/// Bytes per batch. Large enough that submitting it to another thread costs little compared to hashing, small enough
-/// that two batches use little memory.
+/// Received bytes are hashed on another thread, in batches of this size. A batch is large enough to make the cost of
+/// the handover negligible, and small enough that two batches use little memory.
 const BATCH_BYTES: usize = 512 * 1024;
 /// Bytes per hashing batch when the downloads have used up their shared memory budget. A final batch of at most this
 /// size is hashed inline, because handing it to another thread would cost as much as hashing it.
@@ -82,7 +82,7 @@ enum SpoolTarget {
 struct HashWorker {
     verifier: Verifier,
     target: SpoolTarget,
-    /// Number of bytes in files.
+    /// Number of bytes of the blob that have been written to disk.
     written: u64,
     /// Checksums of the blocks written so far, which the local disk cache needs to keep the file. `None` without a disk
     /// cache.
@@ -190,8 +190,9 @@ impl<'a> VerifyingWriter<'a> {
     /// two batches behind. If no file can be written, it also waits for the slowest reader.
     pub(crate) async fn write(&mut self, piece: Bytes) -> Result<(), FetchError> {
         if self.download.spool().is_unbacked() {
-            // No file can be written, so only the latest bytes stay in memory. Readers are woken even without new
-            // bytes: the upload to the store may be waiting for a complete multipart part, which no longer fits.
+            // The download cannot buffer on disk, so it keeps only the latest bytes in memory. Wake the readers even if
+            // no bytes are new. The upload to the object store may be waiting for a whole multipart part, and must
+            // learn that so many bytes can no longer be buffered.
             self.published = self.received_bytes;
             self.download.publish(self.received_bytes, self.size);
             if self.download.priority().is_prefetch() {
@@ -239,7 +240,8 @@ impl<'a> VerifyingWriter<'a> {
             _ => self.download.spool().in_memory().map(LocalCopy::Memory),
         });
         let temp_file = match target {
-            // A body that fitted in memory was never written to the temporary file, so the file's length is checked.
+            // The temporary file is used only if it holds the whole blob. It is still empty if the blob fitted in
+            // memory.
             SpoolTarget::Store(temp_file) if temp_file.len() == self.received_bytes && self.received_bytes > 0 => {
                 Some(*temp_file)
             }
@@ -288,7 +290,8 @@ impl<'a> VerifyingWriter<'a> {
     /// Waits until the previous batch is hashed and written, and returns the worker for the next batch.
     async fn ready(&mut self) -> Result<HashWorker, FetchError> {
         if let Some(job) = &mut self.job {
-            // The job stays in `self` until it is done, because this future may be dropped while it waits.
+            // Await the job by reference instead of taking it out of `self`, so that it is not lost if this future is
+            // dropped.
             let done = job.await.map_err(|error| failed("writing the download's file")(error.into()));
             self.job = None;
             self.worker = Some(done.map_err(FetchError::Spool)?);

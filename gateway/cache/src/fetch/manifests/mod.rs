@@ -71,8 +71,8 @@ pub struct Manifests {
 /// Bytes of memory that a cached manifest uses besides its content.
 const CACHE_OVERHEAD: u32 = 600;
 
-/// The manifests in memory, by digest. Their media type and `created_at` differ between repositories, and are replaced
-/// when a manifest is read.
+/// The manifests in memory, by digest. All repositories share an entry. The media type and `created_at` can differ
+/// between repositories, so each lookup sets them on its own copy of the entry.
 pub struct ManifestMemory(Cache<Digest, Manifest>);
 
 impl ManifestMemory {
@@ -129,7 +129,8 @@ impl Manifests {
         let mut manifest = self.memory.0.get(digest)?;
         manifest.created_at = known.access.created_at;
         let media_type = known.access.media_type.as_str();
-        // Another upstream may state another media type for the same bytes.
+        // The manifest in memory may have come from another upstream, with a different media type. Use the media type
+        // that is recorded for this repository.
         if manifest.content_headers.media_type() != media_type {
             manifest.content_headers = ContentHeaders::of(digest, media_type, Some(manifest.bytes.len() as u64));
         }
@@ -217,9 +218,11 @@ impl Manifests {
         Some(manifest)
     }
 
-    /// Prepares a manifest request to an upstream. Acquires the cluster-wide lease for the reference, so that only one
-    /// gateway asks. If another gateway holds the lease, the wait is limited, because that gateway may be unable to
-    /// reach the upstream or the store. Fails at once if the upstream's circuit breaker is open.
+    /// Prepares a request to an upstream for a manifest. Fails at once if the upstream's circuit breaker is open.
+    ///
+    /// This acquires a cluster-wide lease on `reference`, so that only one gateway sends the request. If another
+    /// gateway holds the lease, this waits a limited time and then continues without the lease, because that gateway
+    /// may be stuck.
     pub async fn request<'a>(
         &'a self,
         permit: &Permit,
@@ -246,8 +249,9 @@ impl Manifests {
                     if !self.metadata.is_unreadable(&object) {
                         stored = self.load(view, &entry.repository, &object.digest, &content).await;
                     }
-                    // If the stored manifest could not be loaded, the loop runs once more and asks for a lease to
-                    // replace it. A second failure ends the loop.
+                    // The manifest is recorded as stored, but loading it may have failed. In that case the next
+                    // iteration reports the object as unreadable, and asks for a lease to download it again. This is
+                    // tried only once.
                     if unreadable.replace(object.token).is_some() {
                         break;
                     }
@@ -301,8 +305,8 @@ pub struct ManifestRequest<'a> {
 }
 
 impl ManifestRequest<'_> {
-    /// Whether this request holds the cluster-wide lease for its reference. If so, no other gateway is asking the
-    /// upstream under that lease, and the metadata has the results of the previous holders.
+    /// Whether this request holds the cluster-wide lease on its tag or digest. Gateways take turns with that lease, so
+    /// the metadata then already contains what the previous holders have learned from the upstream.
     pub(crate) fn is_coordinated(&self) -> bool {
         self.lease.is_some()
     }

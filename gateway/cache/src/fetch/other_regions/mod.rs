@@ -43,8 +43,8 @@ const REGION_SILENCE: Duration = Duration::from_secs(10);
 /// The blob stores of the other regions.
 pub struct Regions {
     others: BTreeMap<RegionId, Arc<OtherRegion>>,
-    /// Objects in other regions that were found missing or damaged. The gateways of such a region replace them under
-    /// another key.
+    /// Objects in other regions that were found missing or damaged. They are not tried again. If a region repairs such
+    /// an object, the new copy has a different key.
     unreadable: Cache<ObjectKey, ()>,
     metrics: CacheMetrics,
 }
@@ -144,7 +144,8 @@ impl Regions {
         self.others.is_empty()
     }
 
-    /// Whether one of these copies can probably be read now.
+    /// Whether any of the `copies` in other regions is worth trying: its region is not known to be down, and the copy
+    /// is not known to be missing or damaged. Does no I/O.
     pub(super) fn may_have(&self, copies: &[(RegionId, BlobLocation)]) -> bool {
         let now = Instant::now();
         copies.iter().any(|(region, location)| self.readable(region, location, now).is_some())

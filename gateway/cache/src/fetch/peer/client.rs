@@ -39,7 +39,8 @@ pub(crate) enum FollowError {
         /// The gRPC status message or a decoding error.
         reason: String,
     },
-    /// The other gateway is not downloading the blob for the cluster. It has either stopped or never started.
+    /// The other gateway has no download of this blob to share. It has either given up the download or never started
+    /// it.
     #[error("the gateway does not lead the download any more")]
     HandedOver,
 }

@@ -31,6 +31,7 @@ pub(crate) enum FollowEvent {
     /// The upstream does not have the blob in this repository.
     NotHere(UpstreamMiss, UpstreamRepository),
     Failed(UpstreamFault),
-    /// The other gateway is not downloading the blob for the cluster. It has either stopped or never started.
+    /// The other gateway has no download of this blob to share. It has either given up the download or never started
+    /// it.
     Gone,
 }

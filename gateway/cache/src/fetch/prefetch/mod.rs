@@ -50,12 +50,14 @@ use super::in_flight::{Download, DownloadState};
 use super::manifests::Manifest;
 use crate::metrics::CacheMetrics;
 
-/// Maximum number of queued blobs. Further ones are downloaded when a client requests them. Enough for eight images of
-/// the largest kind or fifty common ones, at some 300 bytes per blob.
+/// Maximum number of blobs that one group (tenant) may have queued for prefetching. This covers about fifty typical
+/// images, or eight with the maximum number of layers. Each entry takes about 300 bytes. A blob that does not fit is
+/// downloaded when a client requests it.
 const PREFETCH_QUEUE_MAX: usize = 1024;
 /// How long a blob may be queued. By then the client that received the manifest has requested the blob or is gone.
 const PREFETCH_WAIT_MAX: Duration = Duration::from_mins(5);
-/// This long after a complete prefetch, the next pull of the manifest checks again that all its blobs are stored.
+/// How long the gateway remembers that it has prefetched an image. After that, the next pull of the manifest checks
+/// again that all of the image's blobs are stored.
 const CHECK_AGAIN_AFTER: Duration = Duration::from_hours(24);
 /// Number of manifests whose prefetch is remembered.
 const STARTED_IN_MEMORY: u64 = 100_000;
@@ -71,7 +73,7 @@ pub struct Prefetcher {
     clock: Arc<dyn Clock>,
     metrics: CacheMetrics,
     tasks: TaskTracker,
-    /// Limits the blobs that wait or are downloaded.
+    /// Limits the number of blobs that are queued for prefetching or are being prefetched.
     queue: ConcurrencyLimits<GroupId>,
     /// Limits concurrent prefetches.
     running: ConcurrencyLimits<GroupId>,
@@ -81,8 +83,9 @@ pub struct Prefetcher {
     pauses: Mutex<HashMap<PrefetchPause, Monotonic>>,
     /// Prefetched blobs that no client has requested yet.
     unused: Cache<Digest, ()>,
-    /// The manifests whose prefetch has started, each with the creation time of its cache entry. If the entry is
-    /// deleted and created again, the time differs, and the manifest is prefetched again.
+    /// The manifests whose prefetch has started, so that later pulls do not start it again. The timestamp is the time
+    /// when the manifest was cached. If the manifest is deleted and cached again, the timestamp no longer matches, and
+    /// a new prefetch starts.
     started: Remembered<EntryRef, (Timestamp, Scope)>,
 }
 
@@ -211,9 +214,11 @@ impl Prefetcher {
         self.metrics.prefetches.add(label, 1);
     }
 
-    /// Prefetches a blob as soon as the concurrency limit allows. If the blob is already being downloaded for another
-    /// repository or by another gateway, tries again after a pause. Once the blob is stored, the retry records that the
-    /// queued blob's repository may use it too.
+    /// Prefetches a blob as soon as the concurrency limit allows.
+    ///
+    /// If the blob is already being downloaded for another repository or by another gateway, this pauses and tries
+    /// again. When an attempt finds the blob stored, it only records that the repository in `queued` may use the blob
+    /// too.
     async fn run(&self, queued: &QueuedBlob) -> Outcome {
         let mut pause = FIRST_RECHECK_AFTER;
         loop {
@@ -293,8 +298,8 @@ impl Prefetcher {
     /// Waits until a prefetch download ends, or until a client requests the blob and so takes the download over.
     async fn await_download(&self, download: &Arc<Download>, speed_up: SpeedUp) -> Outcome {
         let BlobTarget { view, repository, digest, .. } = download.target();
-        // The digest is marked as prefetched before the download ends, because a client may request the blob in the
-        // meantime.
+        // `unused` lets a metric count the prefetched blobs that clients go on to request. The blob is added before its
+        // download ends, because a client may request it in the meantime.
         self.unused.insert(*digest, ());
         let _running = self.metrics.prefetches_running.begin();
         let ended = || download.priority().ended_as_prefetch();

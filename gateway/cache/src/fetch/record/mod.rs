@@ -55,8 +55,8 @@ const STORING_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// update.
 const MOVED_TAG_WAIT: Duration = Duration::from_secs(1);
 
-/// A fetched manifest that is not in the object store yet. Clients get it from memory, so no pull fetches it again: if
-/// storing it fails, it has to be queued for another attempt.
+/// A fetched manifest that is not in the object store yet. If storing it fails, it is queued for another attempt. Later
+/// pulls would not store it, because they are served from memory.
 pub(super) struct UnstoredManifest {
     pub(super) target: RecordTarget,
     pub(super) content: FetchedContent,
@@ -128,8 +128,9 @@ impl Recorder {
         }
     }
 
-    /// Builds the record that lets a repository use `content`. The metadata will hold the same record once the content
-    /// is written there. Starts from the previous such record, if that is in memory.
+    /// Builds a local copy of the metadata record that allows the repository of `target` to use `content`. The gateway
+    /// can use this copy before the write to the metadata has completed. If an earlier version of the record is in
+    /// memory, the new one is based on it.
     pub(super) fn access(&self, target: &RecordTarget, content: &FetchedContent) -> ContentAccess {
         let before = self.metadata.access(&target.entry, target.upstream_epoch, &content.object.digest);
         content.access(before.as_ref(), target.upstream_epoch, self.clock.now(), Revision::default())
@@ -164,9 +165,10 @@ impl Recorder {
         !self.objects.is_closed() && self.is_stored(&object, self.store.commit(temp_file).await)
     }
 
-    /// Marks `content` as stored in the metadata, and queues a retry if the write fails. `tag` is the upstream's answer
-    /// for the requested tag, and the time of that answer. Returns `None` if the content is not recorded and no retry
-    /// is queued.
+    /// Records in the metadata that `content` is stored. If the content was requested by tag, `tag` holds the
+    /// upstream's answer for that tag and the time of the answer.
+    ///
+    /// If the write fails, a retry is queued. Returns `None` if the content was neither recorded nor queued.
     pub(super) async fn record(
         &self,
         lease: HeldLease,
@@ -184,8 +186,9 @@ impl Recorder {
             Ok(CompletionResult::Live(None)) => None,
             Ok(CompletionResult::Outdated) => {
                 debug!(%object, "purged or changed during the download: not recorded");
-                // The cache was cleared or the upstream was reconfigured during the fetch, so the metadata rows in
-                // memory are outdated too.
+                // The metadata store has rejected the write, because the cache was cleared or the upstream was
+                // reconfigured during the fetch. This gateway's in-memory rows may predate that change too, so they are
+                // dropped.
                 self.metadata.forget();
                 None
             }
@@ -220,10 +223,11 @@ impl Recorder {
         accessible
     }
 
-    /// Writes a manifest to the object store and then to the metadata, in the background. Without a `lease`, the
-    /// metadata write is queued until one can be acquired. The tag is written to the metadata even if the manifest
-    /// cannot be stored. If it replaces an earlier entry for the tag (`supersedes`), it waits at most `MOVED_TAG_WAIT`
-    /// for the manifest to be stored.
+    /// Stores a manifest in the background: first in the object store, then in the metadata. Without a `lease`, the
+    /// metadata write is queued until one can be acquired.
+    ///
+    /// The manifest's tag is recorded even if the upload fails. If the tag already has an entry in the metadata
+    /// (`supersedes`), the entry is updated after at most `MOVED_TAG_WAIT`, even if the upload is still running.
     pub(super) fn store_manifest(
         self: &Arc<Self>,
         (view, generation): (Arc<UpstreamView>, CacheGeneration),

@@ -14,7 +14,8 @@ use crate::stored_objects::StoredRead;
 pub(crate) struct RecordTarget {
     pub(crate) entry: EntryRef,
     pub(crate) upstream_epoch: Epoch,
-    /// The earliest revision of the metadata at which a gateway began to fetch the content.
+    /// The revision of the metadata when the fetch began. If several gateways took part in the fetch, this is the
+    /// earliest of their revisions.
     pub(crate) began: Revision,
 }
 

@@ -100,8 +100,8 @@ impl PendingWriter {
     async fn write(&self, record: &PendingRecord) -> RecordAttempt {
         let object = record.content.as_ref().map(|content| SizedObject { object: content.object, size: content.size });
         let RecordTarget { entry, upstream_epoch, .. } = &record.target;
-        // If this content replaces a damaged object, the request names that object. Otherwise the metadata would answer
-        // that the blob is already stored.
+        // If this content replaces a damaged copy in the object store, the lease request must identify that copy.
+        // Otherwise the metadata store would grant no lease, and would answer that the blob is already stored.
         let unreadable = record.content.as_ref().and_then(|content| content.unreadable);
         match self.session.acquire(record.key.clone(), entry.clone(), *upstream_epoch, unreadable).await {
             Ok(LeaseResponse::Held(lease)) => {
@@ -109,8 +109,9 @@ impl PendingWriter {
                     Ok(CompletionResult::Live(location)) => {
                         self.forget_unless(object, location.map(|location| location.key));
                         if record.tag.is_some() {
-                            // Read the tag back, because the metadata may hold a newer answer of the upstream, which
-                            // takes precedence. Gateways are not notified of a newer answer if it has the same digest.
+                            // Read the tag back from the metadata. While this write was queued, another gateway may
+                            // have recorded a newer answer from the upstream. If that answer had the same digest, this
+                            // gateway got no change notification for it.
                             self.metadata.reread_tag(entry).await;
                         }
                         RecordAttempt::Done
@@ -144,8 +145,8 @@ impl PendingWriter {
         }
     }
 
-    /// Removes `object` from the in-memory metadata cache, unless it equals `recorded`, the digest's object according
-    /// to the metadata store. Returns whether it was removed.
+    /// Removes `object` from the in-memory metadata cache if the metadata store has not accepted it. `recorded` is the
+    /// object that the metadata store has for the same digest, if any. Returns true if `object` was removed.
     fn forget_unless(&self, object: Option<SizedObject>, recorded: Option<ObjectKey>) -> bool {
         let superfluous = object.filter(|object| recorded != Some(object.object));
         if let Some(object) = &superfluous {
@@ -154,8 +155,8 @@ impl PendingWriter {
         superfluous.is_some()
     }
 
-    /// Schedules the deletion of a stored object that the metadata will never refer to. Not needed after
-    /// `lease.complete`, which schedules the deletion of such an object itself.
+    /// Schedules the deletion of an uploaded object that will never be recorded in the metadata. Do not call this after
+    /// `lease.complete`: if the metadata store rejects the object there, it schedules the deletion itself.
     async fn retire(&self, object: Option<SizedObject>) {
         if let Some(object) = object
             && let Err(error) = self.metadata.retire(object).await

@@ -59,9 +59,10 @@ pub struct UnnamedFile {
 }
 
 impl UnnamedFile {
-    /// Writes bytes at `offset`. Blocks. Fails if the disk would be left with less than the configured minimum of free
-    /// space plus the size of all download files of this group (tenant). This leaves room for the downloads of other
-    /// groups.
+    /// Writes bytes at `offset`. Blocks.
+    ///
+    /// Fails if too little disk space would remain. A group (tenant) must leave the configured minimum free, plus as
+    /// much as its own download files take. So one group can use at most half of the available space.
     pub(crate) fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let length = bytes.len() as u64;
         let of_group = self.of_group.load(Ordering::Relaxed);

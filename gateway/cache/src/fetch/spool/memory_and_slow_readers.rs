@@ -10,13 +10,15 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::file::SpoolFile;
 use crate::fetch::hold_back_last_bytes::HELD_BACK_BYTES;
 
-/// How much of the shared memory budget a download keeps once it is buffered in a file: 2 MiB of recent bytes, and 1
-/// MiB for batches being written. This is less than `SPOOL_MEMORY_PER_DOWNLOAD` by more than one received chunk, so a
-/// download that reaches that limit has already reserved this much.
+/// How much of the shared memory budget a download keeps after it has switched to buffering in a file: 2 MiB for recent
+/// bytes, and 1 MiB for pending writes.
+///
+/// This must stay more than one network chunk below `SPOOL_MEMORY_PER_DOWNLOAD`, the size at which a download switches.
+/// The memory is then already reserved at the time of the switch.
 pub(super) const KEPT_BYTES: u64 = 3 * 1024 * 1024;
-/// How many recent bytes a download keeps in memory while it is buffered in a file, if the memory budget permits. Fast
-/// clients then never read from the file. Half this size would not be enough for that on a busy machine. This is also
-/// the most that a download keeps if no file can be written.
+/// How many of its most recent bytes a download keeps in memory, if the memory budget permits. Fast clients are served
+/// from these bytes and never read the download's file. On a busy machine, 1 MiB is too little for that. The limit also
+/// applies if no file can be written.
 pub(super) const WINDOW_BYTES: u64 = 2 * 1024 * 1024;
 /// How many recent bytes a download keeps in memory if no file can be written and the memory budget is nearly used up.
 /// It must exceed the bytes that are withheld from clients until the digest is verified, or clients could never
@@ -27,11 +29,12 @@ pub(super) const SHARE_BYTES: u64 = 256 * 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct SpoolState {
-    /// The latest pieces, in order and without gaps.
+    /// The most recently received chunks of the blob, each with its offset in the blob. They are in order and have no
+    /// gaps.
     pub(super) recent: VecDeque<(u64, Bytes)>,
     pub(super) len: u64,
-    /// Number of bytes of the blob that are on disk. Later bytes are in `recent`. If no file can be written any more,
-    /// some of the later bytes may have been discarded.
+    /// The blob is on disk up to this offset. The bytes after it are in `recent`, unless writing to disk has failed and
+    /// they had to be discarded.
     pub(super) in_file: u64,
     /// The files that buffer the blob, each with the offset of its first byte. A file's range ends where that of the
     /// next file begins. Within a file, each byte has the same offset as in the blob.
@@ -110,10 +113,12 @@ impl SpoolState {
         self.len.saturating_sub(stand.position) >= self.window()
     }
 
-    /// Adds the time that the writer has `waited` to the cost of every reader that lags behind. Readers with too high a
-    /// cost are detached later. The upload to the object store is not charged if the disk has filled up and the upload
-    /// has read everything on disk. Otherwise a blob larger than the disk could never be stored in a bucket that is
-    /// slower than a client.
+    /// Adds `waited`, the time for which the download was paused, to the `cost` of every reader that lags behind. A
+    /// reader whose cost grows too high is later detached.
+    ///
+    /// The upload to the object store is a reader too. It is exempt if the disk has filled up and the upload has
+    /// already read everything on disk. Without this exemption, a blob larger than the disk could never be uploaded to
+    /// a slow bucket.
     pub(super) fn charge(&mut self, waited: Duration) {
         let len = self.len;
         let window = self.window();
@@ -125,8 +130,9 @@ impl SpoolState {
         }
     }
 
-    /// Detaches lagging readers in two cases: no reader has advanced (`stood_still`), or the reader has delayed the
-    /// writer by `timeout` in total while other readers keep up. If all readers are slow but advance, none is detached.
+    /// Detaches the readers that hold up the download. If no reader has advanced at all (`stood_still`), every lagging
+    /// reader is detached. Otherwise a lagging reader is detached only if it has delayed the download by `timeout` in
+    /// total and some other reader keeps up.
     pub(super) fn leave_behind(&mut self, timeout: Duration, stood_still: bool) {
         let others_keep_up = self.readers.values().any(|stand| !self.is_behind(*stand));
         let len = self.len;

@@ -35,8 +35,8 @@ use crate::stored_objects::StoredRead;
 
 /// Bytes per read from the file, and per item of a reader's stream. A stalled client holds one item.
 const READ_BYTES: u64 = 128 * 1024;
-/// The smaller read size that is used when slow clients together hold [`UNREAD_BYTES_MAX`] bytes in their response
-/// buffers.
+/// Bytes per read while memory is short. This size applies once the response buffers of all clients together hold
+/// [`UNREAD_BYTES_MAX`] unread bytes.
 const SMALL_READ_BYTES: u64 = 16 * 1024;
 const UNREAD_BYTES_MAX: usize = 64 * 1024 * 1024;
 
@@ -327,8 +327,8 @@ impl SpoolReader {
                 let bytes = self.read_at_most(READ_BYTES, offset, end).await?;
                 Ok(Bytes::from_owner(UnreadBytes { bytes, _share: share }))
             }
-            // The bytes are copied, because a slice would keep the whole larger piece in memory while the client
-            // stalls.
+            // Slow clients already hold too much memory, so only a small chunk is read. It is copied, because a `Bytes`
+            // slice would keep its whole underlying buffer alive while the client stalls.
             Err(_) => Ok(Bytes::copy_from_slice(&self.read_at_most(SMALL_READ_BYTES, offset, end).await?)),
         }
     }

@@ -160,13 +160,13 @@ fn tagged(image: &ReplaceableImage) -> String {
     image.tag.as_ref().map_or_else(|| image.image.clone(), |tag| format!("{}:{tag}", image.image))
 }
 
-/// Links to the image in the registry that it was requested from.
+/// The name of the original image, as a link to its page in the registry that clients requested it from.
 fn requested(image: &ReplaceableImage) -> ImageName {
     ImageName::new(tagged(image)).linked(Some(image.registry_id))
 }
 
-/// The name of an image's hardened replacement. The host is included if the name could otherwise resolve to a different
-/// image, such as the original one.
+/// The name of the hardened image that can replace `image`. If the registry can serve it, the name is written as a
+/// `replace` rule needs it, which may include a host.
 fn counterpart_name(image: &ReplaceableImage) -> String {
     let Counterpart { image: repository, tag, .. } = &image.counterpart;
     image.replacement.clone().unwrap_or_else(|| format!("{repository}:{tag}"))

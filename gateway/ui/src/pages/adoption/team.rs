@@ -36,8 +36,9 @@ struct Replacement<'a> {
     pulls: u64,
     refused: u64,
     last: &'a Time,
-    /// The most urgent rule that applies to the team's pulls. A rule that already replaces the image is chosen only if
-    /// it does so for all of the team's projects.
+    /// The rule to show in the row. Of the rules that warn about the image, deny it or will replace it later, this is
+    /// the most urgent. Without such a rule, it is the rule that already replaces the image, provided that all of the
+    /// team's projects are covered.
     rule: Option<&'a AppliedRule>,
 }
 

@@ -54,7 +54,7 @@ async fn show_space(visit: Visit) -> Result {
     if visit.is_partial() { Ok(Html(space.render()?).into_response()) } else { show(visit, Some(space)).await }
 }
 
-/// The headline, and the line below it.
+/// Returns the cluster page's headline and its subtitle. The headline names the worst problem, if there is one.
 fn headline(cluster: Option<&Cluster>, next_to_end: Option<&Certificate>, now: Timestamp) -> (String, String) {
     let certificate = next_to_end.and_then(Certificate::warning);
     let Some(cluster) = cluster else {

@@ -31,8 +31,8 @@ impl ClusterProblem {
 }
 
 pub fn summary(cluster: &Cluster) -> ClusterSummary {
-    // At least one gateway is counted, because the gateway that serves this page is not listed until it has sent its
-    // first status report.
+    // The list of gateways may be empty, because a gateway is listed only after its first status report. The gateway
+    // that serves this page is evidently running, so the count is at least one.
     let gateways = counted(cluster.gateways.len().max(1) as u64, "gateway");
     let nodes = cluster.nodes.iter().filter(|node| node.error.is_none()).count() as u64;
     let sentence = match cluster.nodes.len() {

@@ -27,7 +27,8 @@ pub fn near_time(clock: &LocalClock, time: &Time) -> String {
 /// Explains what a pull of the image would do at each upstream, in the order in which they are asked. The list ends
 /// with the upstream that provides the image.
 pub fn reasons(explained: &Explanation, clock: &LocalClock) -> Vec<Reason> {
-    // If a rule of the registry refuses the pull, no upstream is involved, and the headline already names the rule.
+    // There is nothing to list if the registry's own rule refuses the pull: no upstream is asked, and the page's
+    // headline already names the rule.
     if explained.refused.is_some() && explained.upstreams.iter().all(|upstream| upstream.verdict != Verdict::Denied) {
         return Vec::new();
     }

@@ -1,5 +1,5 @@
-//! The history of a tag: the digests that it has pointed to. A button pins the tag to a digest. If a rule delays new
-//! digests, another button releases one to clients early.
+//! The history of a tag: the digests that it has pointed to. The visitor can pin the tag to one of them. If a rule
+//! delays updates of the tag, the visitor can also release a new digest before the delay ends.
 
 use askama::Template;
 use roadstead_api::{Effect, Explanation, FullRegistry, Rule, TagDigest};

@@ -25,7 +25,8 @@ const TEAMS_MAX: usize = 8;
 /// The number of tags that are shown at first, with platforms and sizes. Those details cost one API call per tag, so
 /// the full list of tags omits them.
 const TAGS_SHOWN: usize = 8;
-/// Maximum number of registries for which an image's page offers a link to the same image.
+/// An image's page links to the same image in the group's other registries, unless the group has more registries than
+/// this.
 const REGISTRIES_MAX: usize = 7;
 /// The tabs that show how to pull the image with each client: an identifier, a label, and the text that precedes the
 /// image name.
@@ -77,8 +78,8 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
     let (mut details, mut failure) = details_of(repository).await;
     let mut shared = SharedImages::read(&visit, repository.rsplit('/').next().unwrap_or(repository)).await?;
     shared.rows.retain(|row| row.usage.registry_id == Some(id));
-    // Links from logs and reports omit the host of a repository, so the name by which clients pull it is looked up
-    // here.
+    // Find the name by which clients pull the repository. It may begin with a host, such as `quay.io/`, which is
+    // missing if the visitor followed a link from a log or a report.
     let own_names = details.stored.iter().map(|stored| stored.pulled_as.as_str());
     let shared_rows = shared.rows.iter().filter(|row| row.usage.image.as_deref() == Some(repository));
     let names = own_names.chain(shared_rows.map(|row| split_reference(&row.name).0));
@@ -98,8 +99,8 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
     if explained.repository != repository && explained.by_rules.replaces.is_none() {
         (details, failure) = details_of(&explained.repository).await;
     }
-    // Stored copies and tags are shown only for upstreams that a pull of this name can reach. An upstream that mirrors
-    // another host may have an unrelated repository with the same name.
+    // Upstreams that mirror different hosts may have unrelated repositories with the same name. So the page shows
+    // cached copies and tags only from the upstreams that a pull of this image would ask.
     let is_asked =
         |id| explained.by_rules.replaces.is_some() || explained.upstreams.iter().any(|upstream| upstream.id == id);
     details.stored.retain(|stored| is_asked(stored.upstream_id));

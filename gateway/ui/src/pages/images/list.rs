@@ -66,7 +66,7 @@ pub async fn show(visit: Visit) -> Result {
     visit.page("Images", &page)
 }
 
-/// The headline and the line below it.
+/// Returns the image list's headline and its subtitle. `text` is the search text.
 fn headline(found: &Images, text: &str) -> (String, String) {
     let ImageCounts { all, unused, unused_bytes, .. } = found.matching;
     let take = if found.total_images == 1 { "takes" } else { "take" };
@@ -85,8 +85,8 @@ fn headline(found: &Images, text: &str) -> (String, String) {
     }
 }
 
-/// The headline of the image list when the search finds nothing in the group's own cache. The headline then counts the
-/// images pulled through upstreams of other groups.
+/// The headline and subtitle for a group that has no matching image in its own cache, but uses upstreams of other
+/// groups. The headline counts the images that the group has pulled through those upstreams.
 fn headline_of_shared(shared: &SharedImages<'_>, text: &str) -> (String, String) {
     let repositories: HashSet<_> = shared.rows.iter().map(|row| &row.usage.image).collect();
     let images = match repositories.len() as u64 {

@@ -24,11 +24,11 @@ use crate::visit::Visit;
 const NAMES_MAX: usize = 5;
 /// "Download again" downloads at most this many tags of an image, the most pulled first.
 const TAGS_MAX: usize = 10;
-/// How long the request of a download form waits for the download to finish. The wait is short, because reverse proxies
-/// abort long requests.
+/// How long the handler of the "Download again" form waits for the download before it responds. The wait is short,
+/// because reverse proxies abort long requests.
 const DOWNLOAD_WAIT: Duration = Duration::from_secs(15);
-/// Maximum number of concurrent download jobs for one group. A limit is needed because a job continues after its form
-/// was answered.
+/// Maximum number of concurrent download jobs for one group. A job keeps running in the background after the browser
+/// has got its response, so jobs could otherwise pile up.
 const DOWNLOADS_OF_A_GROUP_MAX: usize = 4;
 static DOWNLOADS_BY_GROUP: Mutex<BTreeMap<u64, Weak<Semaphore>>> = Mutex::new(BTreeMap::new());
 

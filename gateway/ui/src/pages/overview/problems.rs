@@ -29,8 +29,8 @@ impl From<ClusterProblem> for Problem {
 pub async fn find(visit: &Visit, upstreams: &[UpstreamHealth]) -> Vec<Problem> {
     let failing = upstreams.iter().filter_map(|health| Some((&health.upstream, health.upstream.failure.as_ref()?)));
     let failing: Vec<_> = failing.collect();
-    // The search for failed pulls is expensive and counts them by cause, not by upstream. It therefore runs only if
-    // exactly one upstream fails.
+    // Failed pulls are looked up only if exactly one upstream is failing. The query is expensive, and its result does
+    // not say which upstream caused the failures.
     let newest = WhyQuery { limit: Some(1), ..WhyQuery::default() };
     let why = if failing.len() == 1 { visit.api.call(v1::WHY.fields(&newest)).await.ok() } else { None };
     let mut problems: Vec<_> =
@@ -94,7 +94,8 @@ fn of_upstream(visit: &Visit, upstream: &FullUpstream, failure: &UpstreamFailure
     }
 }
 
-/// The problem to show if the registry's last scheduled download of images (warm-up) failed for some of them.
+/// Returns a problem for the overview page if the registry's last warm-up (a scheduled download of images) could not
+/// download all images.
 pub fn of_warm_up(registry: &FullRegistry) -> Option<Problem> {
     let failed = Some(registry.warm_up_failures).filter(|failed| *failed > 0)?;
     let fact = format!("The warm-up of “{}” could not download {}", registry.common.name, counted(failed, "image"));

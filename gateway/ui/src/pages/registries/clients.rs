@@ -87,7 +87,8 @@ impl Clients {
     }
 }
 
-/// The sentence beside the command that pulls `library/alpine:3.20`.
+/// The advice that is shown next to the example pull command. The example pulls `library/alpine:3.20`, which works only
+/// if the registry mirrors Docker Hub.
 pub fn example_advice(registry: &FullRegistry) -> &'static str {
     if registry.mirrors.iter().any(|host| host == "docker.io") {
         "Put the address in front of the name of any image."

@@ -86,8 +86,9 @@ struct Place {
 }
 
 impl Place {
-    /// Which button gets the keyboard focus after this upstream was moved: `Some(true)` for "up" and `Some(false)` for
-    /// "down". The direction of the move is kept, unless the upstream has reached the end. `None` if it was not moved.
+    /// Whether the "up" button (`true`) or the "down" button (`false`) gets the keyboard focus after this upstream was
+    /// moved. The button that was just pressed keeps the focus, unless the upstream cannot move further that way.
+    /// `None` if the upstream was not moved.
     fn focuses_up(&self, count: usize) -> Option<bool> {
         let position = self.link.position;
         self.moved_from.map(|from| position as usize == count || (position > 1 && position < from))

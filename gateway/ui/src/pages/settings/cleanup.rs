@@ -33,7 +33,7 @@ struct CleanupPage<'a> {
     form: &'a Form,
 }
 
-/// The group that the query names by ID or path, or else the visitor's.
+/// Reads the group that the query parameter `group` names by ID or path. The default is the visitor's own group.
 async fn read_group(visit: &Visit) -> Result<Group> {
     let wanted = visit.query.optional("group").unwrap_or_else(|| visit.caller.group_id.to_string());
     let mut groups =

@@ -109,7 +109,8 @@ async fn set_rule(visit: Visit) -> Result {
         Ok(response) => return Ok(response),
         Err(error) => error,
     };
-    // The API names the rule by its number: `rule 3: project can't be blank`.
+    // An API error such as `rule 3: project can't be blank` is shown at the form's `project` field, without the rule's
+    // number.
     if let Some((_, reason)) = error.message.split_once(": project ") {
         error = PageError::field("project", reason);
     }

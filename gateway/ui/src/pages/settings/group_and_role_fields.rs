@@ -29,7 +29,8 @@ impl Groups {
         visit.groups().await.map(Self)
     }
 
-    /// Whether `id` is the first group. That group holds the admin token and cannot be deleted.
+    /// Whether `id` is the group that was created with the cluster. That group holds the admin token and cannot be
+    /// deleted.
     pub fn is_first(&self, id: &u64) -> bool {
         self.0.first().is_some_and(|group| group.id == *id)
     }

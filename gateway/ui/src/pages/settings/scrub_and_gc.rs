@@ -164,8 +164,8 @@ struct Work<T> {
 }
 
 impl<T: DeserializeOwned> Work<T> {
-    /// Reads progress lines until the next report is due, or until the lines end. Only the last line counts as the
-    /// result, because the verification of stored objects continues after reporting an error.
+    /// Reads the API's progress lines until the page is due for an update, or until the stream ends. A line that looks
+    /// final is returned only once the stream has ended, because a scrub reports an error and then continues.
     async fn next_report(&mut self, describe: &mut impl FnMut(T) -> Report) -> Report {
         let due = Instant::now() + (self.started.elapsed() / 20).clamp(PAUSE_MIN, PAUSE_MAX);
         while let Ok(Some(line)) = self.lines.next().await {

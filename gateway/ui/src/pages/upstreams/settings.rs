@@ -119,8 +119,8 @@ pub fn durations(form: &Form, name: &str, zero: &str) -> Vec<(u64, String)> {
     seconds.into_iter().map(|seconds| (seconds, format::span(seconds))).chain([(0, zero.to_owned())]).collect()
 }
 
-/// The URL and credentials of the form, as far as they differ from the stored ones. An empty password keeps the stored
-/// password, and an empty user name removes the credentials.
+/// Extracts the URL and credentials from the form. The result is empty if they are unchanged. An empty password field
+/// keeps the stored password, and an empty user name removes the credentials.
 pub fn connection(form: &Fields, stored: Option<&FullUpstream>) -> ConnectionFields {
     let url = match form.text("url") {
         url if url.is_empty() || url.contains("://") => url.to_owned(),
@@ -129,8 +129,8 @@ pub fn connection(form: &Fields, stored: Option<&FullUpstream>) -> ConnectionFie
     let token_host = form.optional("token_host");
     let has_moved = stored
         .is_none_or(|stored| stored.common.url != url || (token_host.is_some() && token_host != stored.token_host));
-    // A newly typed password is always submitted together with the URL that the form showed. Otherwise it could end up
-    // with another URL that was saved in the meantime.
+    // A new password is always sent to the API together with the form's URL. Otherwise, if someone else had changed the
+    // URL in the meantime, the password would be stored for the wrong server.
     let url = Some(url).filter(|_| form.has("password") || has_moved);
     let username = form.optional("username");
     let stored_username = stored.and_then(|stored| Some(stored.common.username.as_ref()?.trim().replace("\r\n", "\n")));
@@ -143,9 +143,9 @@ pub fn connection(form: &Fields, stored: Option<&FullUpstream>) -> ConnectionFie
     ConnectionFields { url, username: Some(username.unwrap_or_default()), password }
 }
 
-/// Converts a submitted form to an API request. For an existing upstream, unchanged settings are left out. This matters
-/// because the API takes some settings (`stands_for`, `hardened`) as approved for other groups whenever an admin sends
-/// them.
+/// Converts a submitted form to an API request. For an existing upstream, only the changed settings are sent. Otherwise
+/// an admin could approve settings by accident: when an admin sends `stands_for` or `hardened`, the API also applies
+/// them to the other groups that use the upstream.
 pub fn fields(form: &Fields, stored: Option<&FullUpstream>) -> Result<UpstreamSpec> {
     let reported = json!(stored);
     let mut changes = Map::new();

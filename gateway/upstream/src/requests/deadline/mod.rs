@@ -25,8 +25,8 @@ const TIMER_MARGIN: Duration = Duration::from_millis(50);
 /// in this gateway, because the upstream is not responsible for that time.
 #[derive(Debug, Clone)]
 pub struct Deadline {
-    /// The instant at which the deadline was first set to expire. Time spent in queues and explicit extensions postpone
-    /// the actual expiry. Delays from before this deadline was created (`delay_before`) do not postpone it.
+    /// The original expiry time. The actual expiry is later by the time spent in queues, and by any extensions, since
+    /// this deadline was created.
     until: Instant,
     total: Duration,
     delay_before: Duration,
@@ -173,8 +173,8 @@ impl Deadline {
         }
     }
 
-    /// Waits until the concurrency limits allow a request to the upstream account `source`. The request is queued for
-    /// each client that needs its result, and proceeds as soon as one of them is served.
+    /// Waits until the concurrency limits allow a request to the upstream account `source`. Each client has its own
+    /// queue. A request that several clients share waits in all their queues, and takes the first free slot.
     ///
     /// # Errors
     /// [`UpstreamFault::QueueFull`] if that takes too long.

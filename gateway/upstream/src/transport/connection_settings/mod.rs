@@ -1,7 +1,8 @@
-//! Connection settings by origin: trusted authorities, client certificate and HTTP version. All values are validated.
+//! Validated connection settings for each origin (host and port): trusted certificate authorities, client certificate
+//! and HTTP version.
 //!
-//! These settings belong to the process and apply by origin, not by upstream, because redirects and token realms lead
-//! to origins that no upstream names. A client certificate that is configured for one origin is never presented to
+//! The settings are configured per origin and not per upstream, because one upstream uses several origins: it may
+//! redirect to a CDN, or have a separate token endpoint. The client certificate of one origin is never presented to
 //! another.
 
 use std::fmt;
@@ -13,7 +14,8 @@ pub use roadstead_https::{Certificates, ClientIdentity, HttpVersion, PemError};
 use roadstead_proto::configuration::registry::GroupId;
 use url::Url;
 
-/// Longest silence within an upstream's body. There is no total limit, because a large layer may take hours.
+/// How long to wait for the next bytes of an upstream's response body. The whole body has no time limit, because a
+/// large layer may take hours.
 const UPSTREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Settings of the connections to upstreams.
@@ -25,7 +27,7 @@ pub struct Transport {
     pub connections: Vec<OriginConnection>,
     /// Which addresses may be connected to.
     pub network: NetworkPolicy,
-    /// Longest silence before a response and within a body.
+    /// How long to wait for the next bytes of a response body.
     pub idle_timeout: Duration,
 }
 
@@ -41,7 +43,8 @@ impl Default for Transport {
 }
 
 impl Transport {
-    /// Removes the restrictions of the network policy. Only for connections that an administrator configures.
+    /// Allows connections to every IP address, including private ones. Use this only for URLs that an administrator has
+    /// configured, such as those of identity providers.
     #[must_use]
     pub fn to_any_address(self) -> Self {
         Self { network: NetworkPolicy::open(), ..self }
@@ -53,14 +56,17 @@ impl Transport {
 pub struct OriginConnection {
     pub host: ConnectionHost,
     pub settings: ConnectionSettings,
-    /// If the settings include a client certificate, only upstreams of these groups may connect to the origin.
+    /// The groups (tenants) that may use the client certificate in `settings`. If there is a certificate, other groups
+    /// cannot connect to this origin.
     pub groups: Vec<GroupId>,
 }
 
 impl OriginConnection {
-    /// Whether `group` may not use this origin's client certificate. The group's request is then refused. Sending it
-    /// without the certificate would be unsafe: upstreams with the same URL and account share cached content, including
-    /// what was fetched with the certificate.
+    /// Whether a request of `group` (a tenant) to `url` must be refused, because the origin has a client certificate
+    /// that the group may not use.
+    ///
+    /// Leaving out the certificate would not be enough. Upstreams with the same URL and account share their cache, so
+    /// the group could read content that another group has fetched with the certificate.
     pub(super) fn refuses(&self, url: &Url, group: GroupId) -> bool {
         self.settings.identity.is_some() && self.host.is_host_of(url) && !self.groups.contains(&group)
     }
@@ -91,7 +97,7 @@ pub struct ConnectionHost {
 pub struct ConnectionHostError;
 
 impl ConnectionHost {
-    /// The port, or the default ports of URLs if none is given.
+    /// The ports that this host matches: the configured port, or 443 and 80 if there is none.
     pub fn ports(&self) -> impl Iterator<Item = u16> + use<> {
         let (configured, defaults) = match self.port {
             Some(port) => (Some(port), &[][..]),
@@ -115,11 +121,11 @@ impl FromStr for ConnectionHost {
     type Err = ConnectionHostError;
 
     fn from_str(text: &str) -> Result<Self, ConnectionHostError> {
-        // Parsed as a URL, so that the host has the same form as the URLs that it is compared with. Parsing as `http`
-        // keeps a port 443, and parsing as `https` keeps a port 80.
+        // The text is parsed as a URL, so that the host is normalised like the hosts of request URLs. It is parsed as
+        // both `http` and `https`, because each scheme drops its own default port.
         //
-        // The URL standard silently removes these characters: `ho\nst`, `/host`, `\host` and `@host` would all be
-        // `host`.
+        // Some characters are rejected first, because the URL parser would silently remove them. For example, `ho\nst`,
+        // `/host`, `\host` and `@host` would all become `host`.
         if text.contains(|c: char| c.is_whitespace() || c.is_control() || matches!(c, '/' | '\\' | '@')) {
             return Err(ConnectionHostError);
         }

@@ -24,8 +24,8 @@ const BODY_LIMIT: usize = 1024 * 1024;
 #[derive(Clone, Debug)]
 pub(crate) struct Control {
     pub(crate) server: Arc<Server>,
-    /// The listening ports of the registry and its CDN, which the `down` request closes. `None` if control requests
-    /// arrive on the registry's own port, because closing that port would cut off their response.
+    /// The listening ports of the registry and its CDN, which a `/_control/down` request closes. `None` if the control
+    /// API is served on the registry's own port, because the request would then close its own connection.
     pub(crate) ports: Option<Arc<Ports>>,
 }
 

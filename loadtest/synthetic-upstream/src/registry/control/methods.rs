@@ -82,8 +82,8 @@ impl Server {
         }
     }
 
-    /// Replaces all injected faults. The request counts for `skip` and `times` start at zero. Requests that have
-    /// already arrived keep the old faults.
+    /// Replaces all injected faults. A fault's `skip` and `times` count only the requests after this call. Requests in
+    /// progress keep the old faults.
     pub fn set_faults(&self, faults: impl IntoIterator<Item = Fault>) {
         self.faults.set(faults.into_iter().collect());
     }

@@ -43,7 +43,7 @@ pub enum Effect {
     Hold,
     /// The connection is reset before any header is sent.
     Disconnect,
-    /// Another status instead of the regular answer.
+    /// The server responds with the given HTTP status instead of the regular response.
     Status {
         /// The HTTP status.
         status: u16,
@@ -129,7 +129,7 @@ pub enum Effect {
     },
     /// `Docker-Content-Digest` is the digest of other content.
     WrongDigest,
-    /// 200 and an HTML page instead of the regular answer, as a captive portal sends it.
+    /// The server responds with status 200 and an HTML page, like a captive portal.
     Garbage,
     /// Manifests are sent without `ETag`.
     OmitEtag,

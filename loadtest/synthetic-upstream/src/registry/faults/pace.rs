@@ -7,8 +7,8 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::registry::Bandwidth;
 
-/// The most time that a sender may make up for after its timer has fired late. Catching up keeps the average rate at
-/// the bandwidth limit.
+/// If a timer fires late, the sender briefly exceeds its bandwidth limit so that the average rate stays correct. This
+/// is the longest delay that it makes up for.
 const CATCH_UP: Duration = Duration::from_millis(50);
 
 /// The size of the chunks in which a body is sent if no bandwidth limit is set.
@@ -47,7 +47,8 @@ impl BandwidthLimiter {
         *self.bandwidth.read()
     }
 
-    /// The most bytes to send at once: at most 1/50 of a second's worth, so that the flow is even.
+    /// The size of the chunks in which a body is sent. Under a bandwidth limit, a chunk holds about 20 ms of data
+    /// (between 1 and 64 KiB), so that the flow is even.
     pub(crate) fn chunk(&self) -> usize {
         let Bandwidth { total, per_connection } = self.bandwidth();
         let Some(rate) = total.into_iter().chain(per_connection).min() else {
@@ -80,7 +81,8 @@ impl AnswerLimiter {
         Self { rate: bytes_per_second.max(1), pacer: Pacer::default() }
     }
 
-    /// The most bytes to send at once. It has no lower bound, because sending single bytes is a useful fault.
+    /// The size of the chunks in which the body is sent: about 20 ms of data at this rate. A chunk may be a single
+    /// byte, so that tests can simulate a trickling response.
     pub(crate) fn chunk(&self) -> u64 {
         (self.rate / 50).clamp(1, FULL_CHUNK as u64)
     }

@@ -42,7 +42,8 @@ impl CdnOrigin {
     }
 }
 
-/// The registry's answer with a redirect.
+/// Responds to a blob request with a redirect to the simulated CDN, or with 404 if the repository does not have the
+/// blob.
 pub(crate) fn redirect(
     repository: &Repository,
     digest: &str,

@@ -5,8 +5,8 @@
 pub(crate) enum Located<'a> {
     /// The name of the repository to serve, without the project prefix.
     Found(&'a str),
-    /// The request names an official Docker Hub image without `library/`. The client is redirected to the contained
-    /// name, such as `proxy/library/alpine`.
+    /// The request names an official Docker Hub image without `library/`. The value is the full name to redirect the
+    /// client to, such as `proxy/library/alpine`.
     Redirected(String),
     /// The project does not exist.
     Missing,

@@ -9,7 +9,7 @@ pub(super) enum RequestedRange {
     Whole,
     /// This range of bytes.
     Part(Range<u64>),
-    /// Several ranges. Registries on some object stores answer 400.
+    /// The header lists several ranges. Some real registries reject such a request with 400.
     Multiple,
     /// A range outside the blob.
     Unsatisfiable,

@@ -12,8 +12,8 @@ const ELSEWHERE: &str =
 pub(super) fn artifact(node: &Node) -> Option<Result<String, (String, &'static str)>> {
     let first = |keys: &[&str]| keys.iter().map(|key| node.text_of(key)).find(|text| !text.is_empty());
     let chart = first(&["chart"]);
-    // Most tools have separate keys for the repository URL and the chart name. Flux artifacts and full `oci://` URLs
-    // have both in one value.
+    // Most tools put the repository URL and the chart name in separate keys, which become `address` and `name`. For a
+    // Flux artifact or a complete `oci://` URL, the address already includes the name, and `name` is `None`.
     let (address, name) = match (first(&["repoURL"]), first(&["repository", "repo"])) {
         // Argo CD writes the URL of an OCI chart registry without the `oci://` scheme.
         (Some(url), _) if chart.is_some() && !url.contains("://") => (format!("oci://{url}"), chart),

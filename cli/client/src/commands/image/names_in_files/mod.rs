@@ -170,8 +170,8 @@ impl ImageList {
     }
 }
 
-/// Whether an argument is a file or a pipe, not an image. A missing path counts as a file if it has a known file
-/// extension, so that the error is about the file.
+/// Whether a command-line argument names a file or a pipe, rather than an image. An argument with an extension such as
+/// `.yaml` counts as a file even if it does not exist, so that the user gets an error about the missing file.
 fn is_file(path: &Path) -> bool {
     path.exists() && !path.is_dir() || has_ending(path, &["txt", "yaml", "yml", "json"])
 }

@@ -25,8 +25,8 @@ struct Search {
     /// Whether the format of the file was not recognised. An `image` key may then be something other than a container
     /// image.
     is_unknown: bool,
-    /// The YAML nodes that were already searched, each with its parent key. Many aliases can share one node, and this
-    /// set ensures that it is searched only once for each key.
+    /// The YAML nodes that were already searched, each with the key under which it was found. Through aliases, one node
+    /// can appear many times in a file. This set avoids searching it again under the same key.
     seen: HashSet<(*const Node, String)>,
     found: Vec<Mention>,
     /// Image names that contain variables, before expansion.
@@ -89,8 +89,8 @@ impl Search {
         if image != text {
             self.templates.push(text.to_owned());
         }
-        // In a compose file, an image with an unresolved variable is not skipped. The service needs that image, so it
-        // is reported as an error later.
+        // A name with an unresolved variable or a wildcard is skipped, except in a compose file. A compose service
+        // cannot run without its image, so there the name is kept and later reported as invalid.
         if self.format != Format::Compose && image.contains(['$', '{', '<', '*', '?', '!', '|']) {
             self.skip(&image, "it is a parameter or a pattern, not an image");
         } else if self.is_unknown && !image.is_empty() && !may_be_image(&image) {

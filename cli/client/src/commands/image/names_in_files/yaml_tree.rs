@@ -1,8 +1,8 @@
 //! Parses YAML into a tree in which aliases and merge keys are resolved. An alias shares the node of its anchor, so
 //! nested aliases cannot exhaust the memory.
 //!
-//! Compose, kubectl and Helm use go-yaml, a port of libyaml. Both libraries accept much that the YAML specification
-//! forbids, so this parser has to accept it too.
+//! The parser has to accept the same files as Compose, kubectl and Helm, including many that the YAML specification
+//! forbids. Those tools use go-yaml, a port of libyaml, so this module uses a Rust port of libyaml.
 
 use std::collections::{HashMap, HashSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -15,8 +15,9 @@ use libyaml_safer::{EventData, Parser};
 const DEPTH_MAX: usize = 200;
 /// Maximum number of mapping entries that the merge keys (`<<`) of one file may copy. It bounds the memory use.
 const MERGED_MAX: usize = 1_000_000;
-/// Replacements for character sequences that go-yaml accepts but libyaml rejects. No image name contains these
-/// sequences, so replacing them changes no image.
+/// Character sequences that are replaced before parsing, each with its replacement. Compose, kubectl and Helm accept
+/// these sequences, but the libyaml parser used here rejects them. They never occur in an image name, so the
+/// replacement does not affect the images that are found.
 const ONLY_IN_GO: [(&str, &str); 4] = [("\\'", "/'"), (":,", "_,"), (":]", "_]"), (":}", "_}")];
 
 #[derive(Default)]

@@ -11,13 +11,13 @@ use roadstead_proto::records::statistics::{Series, StatisticsQuery};
 use crate::call::DiagnosisCall;
 use crate::error::ApiError;
 
-/// A group may see the cache state of an image at another group's upstream only if it has pulled that image itself
-/// within this many days.
+/// A group can pull through an upstream that another group owns. It may see whether an image is cached there only if it
+/// has pulled that image itself within this many days.
 const OWN_PULLS_OF_DAYS: u32 = 30;
 
-/// Returns the upstreams whose cache state for this image must be hidden from the caller. These belong to other groups,
-/// and the registry's group has not recently pulled the image from them. Showing their state would reveal which images
-/// the other groups use.
+/// Returns the upstreams for which the caller must not learn whether this image is cached, because that would reveal
+/// which images other groups use. An upstream is hidden if another group owns it, unless the registry's own group has
+/// recently pulled the image from it.
 pub(super) async fn hidden_upstreams(
     call: &DiagnosisCall,
     registry: &RegistryView,

@@ -57,7 +57,8 @@ struct Findings<'a> {
     reference: &'a Reference,
     /// The authorisation of the pull, with the upstreams that may be asked, or the rule that denies the pull.
     permit: Result<Permit, Arc<Denial>>,
-    /// The predicted resolution of the tag. Empty for a pull by digest.
+    /// Predicts how a pull would resolve the tag: which cached copy it would use, or which upstream it would ask. Empty
+    /// for a pull by digest.
     foreseen: PullForecast,
     hidden: Vec<UpstreamId>,
     /// The upstreams that have delivered the tag.
@@ -68,14 +69,14 @@ struct Findings<'a> {
     image: ImageContent,
 }
 
-/// What the cache still has of a tag that an upstream has delivered.
+/// The cache state of a tag that was fetched from an upstream at some time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum TagCopy {
     Cached(Digest),
     /// The tag is recorded, but its manifest is no longer stored.
     Evicted,
-    /// The upstream delivered the tag before its cache was purged or invalidated. There is no usable copy, but the
-    /// record remains so that upstreams later in the lookup order cannot serve the tag.
+    /// The tag was cached from this upstream, but has since been purged or invalidated. Its record is kept, so that a
+    /// later upstream in the lookup order cannot serve a different image under that tag.
     Reserved,
 }
 
@@ -92,8 +93,8 @@ async fn explain(
     call.common.snapshots.wait_for(configuration.revision).await;
     let snapshot = call.common.snapshots.current();
     let view = snapshot.registries.get(&registry.id).ok_or(ApiError::NotFound)?;
-    // The parameter `team` may name a team or a CI project. Either is evaluated as the account of one of its jobs,
-    // `job:<name>`.
+    // Rules match account names such as `job:platform/web`. If the parameter `team` is a bare team or project name, it
+    // is converted to that form.
     let account = team.map(|team| if team.contains(':') || team == ANONYMOUS { team } else { format!("job:{team}") });
     let (repository, explained, digests) =
         explain_name(&call, &snapshot, view, &snapshot.locate(view, named), account.as_deref()).await?;
@@ -175,7 +176,8 @@ async fn explain_name(
         explained.steps.push(api::Step::foreseen(steps::else_official(official.repository().as_str())));
     }
     let digests = findings.image.digests;
-    // If a rule replaces the image, the requested name is returned, because failed pulls are recorded under that name.
+    // The caller uses the returned repository name to search for failed pulls. These are recorded under the name that
+    // the client requested, even if a rule replaced the image.
     Ok((if is_replaced { image.repository.clone() } else { repository }, explained, digests))
 }
 
@@ -203,9 +205,9 @@ async fn find<'a>(
         if let Ok(permit) = &permit {
             foreseen = call.services.resolver.forecast(permit, tag).await;
             foreseen.copy.take_if(|(_, upstream, _)| hidden.contains(upstream));
-            // If the caller may not see the cache of another group's upstream, the explanation always says that this
-            // upstream would be asked. Showing it as skipped would reveal that the other group has already asked it for
-            // this image.
+            // An upstream in `hidden` belongs to another group, so the explanation always claims that a pull would ask
+            // it. A real pull may skip it because of a cached "not found". Showing that would reveal that the other
+            // group has requested this image.
             if foreseen.copy.is_none() {
                 let mut allowed = permit.registry().upstreams.iter().map(|view| view.upstream.id);
                 foreseen.asks = allowed.find(|upstream| hidden.contains(upstream) || foreseen.asks == Some(*upstream));
@@ -234,8 +236,8 @@ async fn find<'a>(
         foreseen.copy.take_if(|(_, upstream, _)| tagged.contains(&(*upstream, TagCopy::Evicted)));
         foreseen.not_here.retain(|upstream| !hidden.contains(upstream));
     }
-    // `foreseen.copy` is `None` if a pull would first have to ask an upstream that has no cached copy. An upstream
-    // later in the lookup order may still have one, and the explanation then shows its digest.
+    // The fallback for the digest to show: the first cached copy at any allowed upstream. It is needed if a pull would
+    // first ask an earlier upstream, so that no cached copy is predicted (`foreseen.copy` is `None`).
     let first_cached = tagged.iter().find_map(|(upstream, copy)| match copy {
         TagCopy::Cached(digest) if permit.as_ref().is_ok_and(|permit| permit.allows(*upstream)) => Some(*digest),
         _ => None,
@@ -294,8 +296,8 @@ impl Findings<'_> {
         self.permit.as_ref().err().map(Arc::as_ref).or(self.by_rules.denial.as_ref())
     }
 
-    /// Finds the first allowed upstream that has delivered this digest for this repository. Returns it with the record
-    /// of that delivery.
+    /// Finds the first allowed upstream that is known to have this digest in this repository. Returns the upstream and
+    /// the metadata record that says so.
     fn access(&self) -> Option<(UpstreamId, &ContentAccess)> {
         let is_allowed = |id: UpstreamId| self.allowed().iter().any(|view| view.upstream.id == id);
         let mut with_access = self.content.upstreams.iter().filter(|at| is_allowed(at.upstream));
@@ -387,11 +389,11 @@ impl Findings<'_> {
         let view = self.registry.upstream(upstream)?;
         let validity =
             call.services.client.validity(view, self.reference.tag()?, entry.checked_at, call.common.clock.now());
-        // The copy is fresh until its validity period ends. If the upstream has deleted the tag, freshness ended when
-        // that was noticed, because every pull has asked the upstream since.
+        // A cached tag is normally fresh until its validity period ends. If the upstream has deleted the tag, the copy
+        // stopped being fresh when the gateway noticed the deletion (`gone_since`).
         let until = entry.gone_since.or_else(|| (!validity.is_zero()).then(|| entry.checked_at.after(validity)))?;
-        // A cached copy can become stale early, for example after the upstream's password has changed. `until` may then
-        // still be in the future. That time would be wrong, so it is not shown.
+        // A copy can become stale before `until`, for example because the upstream's password has changed. A stale copy
+        // must not be shown as fresh until a future time, so no time is returned then.
         (freshness == api::Freshness::Fresh || until <= call.common.clock.now()).then(|| until.into())
     }
 
