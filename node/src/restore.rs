@@ -20,10 +20,10 @@ use roadstead_state::table::Table;
 
 use crate::directory::create_private;
 use crate::raft::codec::StoredValue;
+use crate::raft::group_name::new_name;
 use crate::raft::log_file::LogFile;
 use crate::raft::snapshot::{Reader, Snapshots};
 use crate::raft::{LogId, Membership, StoredMembership};
-use crate::raft_group::name::new_name;
 use crate::store::files::damaged;
 use crate::store::full_disk::Disk;
 use crate::store::layout::{LOG_FILE, MARKER_FILE, PART_SUFFIX, SNAPSHOT_FILE};

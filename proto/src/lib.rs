@@ -13,6 +13,7 @@ pub mod epoch;
 pub mod error;
 pub mod format_version;
 pub mod image;
+pub mod image_reference;
 pub mod limits;
 pub mod metadata;
 pub mod offload;

@@ -14,7 +14,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::time::Timestamp;
 
 use crate::error::{BodyError, Operation, Rejection, StorageError};
-use crate::temp_file::TempFile;
+use crate::local_files::temp_file::TempFile;
 
 /// Most bytes in one item of a [`BlobStream`]. A consumer that is blocked on its socket holds one item, so memory use
 /// is this value times the number of connections.

@@ -8,7 +8,7 @@ use object_store::signer::Url;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::limits::{BLOB_MEMORY_DEFAULT, CHUNK_BYTES, MIN_FREE_SPACE_DEFAULT};
 
-use crate::cloud::ca_file::CaFile;
+use crate::local_files::ca_file::CaFile;
 
 /// Default memory for reads in progress, in addition to the in-memory cache. It is enough for about 500 stalled clients
 /// that each hold a 256 KiB block, or for a dozen long uncached reads at full speed.

@@ -28,7 +28,7 @@ pub mod cloud;
 pub mod config;
 pub mod disk_tier;
 pub mod error;
-pub mod free_space;
+pub mod local_files;
 pub mod memory_tier;
 mod memory_use;
 pub mod metered;
@@ -38,7 +38,6 @@ pub mod open;
 pub mod part_sizes;
 mod paths;
 pub mod read_ahead;
-pub mod temp_file;
 #[cfg(any(test, feature = "test-util"))]
 pub mod testing;
 

@@ -20,8 +20,8 @@ use tokio::time::Instant;
 
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
 use crate::error::{Operation, StorageError};
+use crate::local_files::temp_file::TempFile;
 use crate::metrics::{Outcome, TierMetrics};
-use crate::temp_file::TempFile;
 
 /// Counts the operations of `inner`, and adds a span for each to the trace of its request.
 #[derive(Debug)]

@@ -30,7 +30,7 @@ use crate::cloud::credentials_and_retries::{self, Client, ClientError};
 use crate::config::{Backend, CHECKSUM_MEMORY_MIN, Cloud, Config, ConfigError};
 use crate::disk_tier::DiskTier;
 use crate::error::{Operation, StorageErrorKind, with_causes};
-use crate::free_space::FreeSpaceFloor;
+use crate::local_files::free_space::FreeSpaceFloor;
 use crate::memory_tier::{Memory, TieredStore};
 use crate::metered::MeteredStore;
 use crate::metrics::{observe_capabilities, observe_checksums};

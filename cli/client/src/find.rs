@@ -4,7 +4,8 @@ use std::fmt;
 
 use roadstead_api::{FullRegistry, v1};
 use roadstead_cli_common::api::{Api, Received};
-use roadstead_proto::image::reference::ImageReference;
+use roadstead_proto::configuration::upstream::is_public_or_cloud;
+use roadstead_proto::image_reference::ImageReference;
 
 use crate::error::{ClientError, FindError};
 pub(super) use crate::names::Named;
@@ -88,7 +89,7 @@ impl<'a> ImageNames<'a> {
         let may_be_own = image
             .namespace
             .as_ref()
-            .is_none_or(|host| !host.is_well_known() && mirrored.all(|other| other != host.as_str()));
+            .is_none_or(|host| !is_public_or_cloud(host) && mirrored.all(|other| other != host.as_str()));
         let registry_of = |prefix: &str| FullRegistry::with_prefix(&self.registries, prefix).filter(|_| may_be_own);
         Some(image.with_prefix(registry_of).unwrap_or(image))
     }

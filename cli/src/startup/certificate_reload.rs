@@ -9,7 +9,7 @@ use roadstead_cli_common::exit::sentence;
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::time::Timestamp;
 use roadstead_rpc::{Identity, IdentityPem, ProcessRole};
-use roadstead_storage::cloud::ca_file::CaFile;
+use roadstead_storage::local_files::ca_file::CaFile;
 use roadstead_upstream::transport::connection_settings::{self, ClientIdentity, OriginConnection, Transport};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};

@@ -10,8 +10,8 @@ use roadstead_proto::day::Day;
 use roadstead_proto::epoch::FencingToken;
 use roadstead_proto::image::digest::Digest;
 use roadstead_storage::ChecksumKeys;
-use roadstead_storage::cloud::ca_file::CaFile;
 use roadstead_storage::config::{Cloud, S3, S3Credentials, Service};
+use roadstead_storage::local_files::ca_file::CaFile;
 use roadstead_storage::open::open_for_reading;
 use roadstead_synthetic::registry::{Authority, Config, Tls};
 

@@ -4,4 +4,3 @@
 
 pub mod authentication;
 pub mod authorization;
-pub mod identity_providers;

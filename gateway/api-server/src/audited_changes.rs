@@ -6,7 +6,7 @@ use roadstead_proto::configuration::registry::{GroupId, RegionId, RegistryId, Up
 use roadstead_proto::configuration::rule::{Effect, Rule};
 use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
 use roadstead_proto::configuration::upstream::Origin;
-use roadstead_proto::image::reference::with_reference;
+use roadstead_proto::image_reference::with_reference;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
 

@@ -11,7 +11,7 @@ use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::time::Timestamp;
 
 use crate::adoption::weeks::AccountPulls;
-use roadstead_proto::records::statistics::team;
+use roadstead_proto::configuration::team::team;
 
 /// The maximum number of images in one listing.
 const IMAGES_MAX: usize = 100_000;

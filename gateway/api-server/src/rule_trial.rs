@@ -9,8 +9,9 @@ use roadstead_proto::configuration::registry::{Registry, UpstreamId};
 use roadstead_proto::configuration::rule::{
     Effect, ImageRules, RegistryRules, Rule, Rules, RulesError, UpstreamPolicy,
 };
+use roadstead_proto::configuration::team::team;
 use roadstead_proto::configuration::upstream::Upstream;
-use roadstead_proto::records::statistics::{Counts, team};
+use roadstead_proto::records::statistics::Counts;
 use roadstead_proto::time::Timestamp;
 
 use crate::adoption::weeks::{AccountPulls, PulledImage, WeekOfPulls, principal_pulls};

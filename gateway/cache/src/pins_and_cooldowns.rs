@@ -14,14 +14,15 @@ use roadstead_base::memory::ttl_cache::Remembered;
 use roadstead_base::oci::manifest;
 use roadstead_base::telemetry::steps;
 use roadstead_metadata::configuration_watch::Snapshots;
-use roadstead_proto::cache::tag_history::{DigestTags, DigestTagsQuery, SeenDigest};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::{Choice, Held, Notice};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
+use roadstead_proto::image::tag_history::{DigestTags, SeenDigest};
 use roadstead_proto::metadata::MetaStore;
 use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::query::DigestTagsQuery;
 use roadstead_proto::{limits, trace};
 
 use crate::fetch::error::FetchError;

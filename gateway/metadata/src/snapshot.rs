@@ -12,11 +12,12 @@ use roadstead_proto::configuration::registry::{
 use roadstead_proto::configuration::rule::UpstreamPolicy;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::{Token, TokenHash};
+use roadstead_proto::configuration::upstream::is_public_or_cloud;
 use roadstead_proto::configuration::upstream::{Credentials, SourceId, Upstream, UpstreamSettings};
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::image::namespace::Namespace;
-use roadstead_proto::image::reference::ImageReference;
+use roadstead_proto::image_reference::ImageReference;
 use tracing::warn;
 
 use super::signing_keys::SigningKeys;
@@ -311,7 +312,7 @@ impl Snapshot {
     /// a well-known registry and no upstream serves it.
     pub fn locate(&self, view: &RegistryView, image: ImageReference) -> ImageReference {
         let may_be_own = view.limiting(image.namespace.as_ref()).is_some_and(|host| {
-            !host.is_well_known() && self.registries.values().all(|any| !any.namespaces.contains_key(host))
+            !is_public_or_cloud(host) && self.registries.values().all(|any| !any.namespaces.contains_key(host))
         });
         let image = image.with_prefix(|prefix| self.prefixes.get(prefix).filter(|_| may_be_own)).unwrap_or(image);
         let host = image.namespace.as_ref();

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::HeaderValue;
+use roadstead_access::authentication::identity_providers::code_flow::{Attempt, CodeFlow, SignInError};
 use roadstead_access::authentication::web_session;
-use roadstead_access::identity_providers::code_flow::{Attempt, CodeFlow, SignInError};
 use roadstead_base::headers::client_address::ClientNetwork;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
 use roadstead_metadata::configuration_watch::Snapshots;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use roadstead_access::authentication::Authenticator;
-use roadstead_access::identity_providers::IdentityProviders;
-use roadstead_access::identity_providers::code_flow::CodeFlow;
+use roadstead_access::authentication::identity_providers::IdentityProviders;
+use roadstead_access::authentication::identity_providers::code_flow::CodeFlow;
 use roadstead_api_server::has_own_secret;
 use roadstead_base::config::Config;
 use roadstead_base::http_exchange::HttpExchange;
@@ -36,7 +36,7 @@ use roadstead_records::audit::segment::SegmentFormat;
 use roadstead_records::audit::{self, AuditRetention, AuditSpace, AuditStorage, AuditTasks};
 use roadstead_records::statistics::{ClientRequestCounter, Statistics, UsageLog};
 use roadstead_records::story::StoryLog;
-use roadstead_storage::free_space::FreeSpaceFloor;
+use roadstead_storage::local_files::free_space::FreeSpaceFloor;
 use roadstead_storage::object::Segments;
 use roadstead_upkeep::backups::Backups;
 use roadstead_upkeep::store_space::{BucketOwner, Scrubber};

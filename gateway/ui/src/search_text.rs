@@ -1,6 +1,6 @@
 //! Recognises what was typed into a search field.
 
-use roadstead_proto::image::reference::ImageReference;
+use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::limits;
 
 /// Pages show this many digits of a digest or a request ID.

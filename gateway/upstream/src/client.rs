@@ -29,17 +29,17 @@ use tokio::sync::mpsc;
 use url::Url;
 
 use crate::authentication::bearer_token_and_realm_trust::{Authorization, UpstreamTokens};
-use crate::authentication::parse_challenge::SentChallenge;
 use crate::authentication::refused_password_backoff::{CredentialGuard, RefusedCredentials, UpstreamAccount};
 use crate::error::UpstreamFault;
 use crate::health::by_source::{Circuit, CircuitBreakers, REPORTED_SOURCES_MAX};
 use crate::health::rate_budget::RateLimitStatus;
 use crate::passwords::Passwords;
-use crate::requests::classify_response::retry_after;
-use crate::requests::concurrency_limits::request_slots;
-use crate::requests::deadline::Deadline;
-use crate::requests::host_in_errors;
-use crate::requests::statistics::{RequestCounter, StatisticsSink};
+use crate::protocol::classify_response::retry_after;
+use crate::protocol::concurrency_limits::request_slots;
+use crate::protocol::deadline::Deadline;
+use crate::protocol::host_in_errors;
+use crate::protocol::parse_challenge::SentChallenge;
+use crate::protocol::statistics::{RequestCounter, StatisticsSink};
 
 /// How long the gateway avoids parallel range requests to an upstream that has ignored or refused one, or has sent a
 /// damaged layer. After a 429 or 503, a host also gets fewer parallel ranges and prefetches for this long.

@@ -10,6 +10,7 @@ pub mod health;
 pub mod metrics;
 pub mod parallel_ranges;
 pub mod passwords;
+pub mod protocol;
 pub mod request_kind;
 pub mod requests;
 pub mod transport;

@@ -15,8 +15,8 @@ use super::Service;
 use crate::blocking::blocking;
 use crate::membership::JoinError;
 use crate::raft::codec::StoredValue;
+use crate::raft::group_name::{AdoptError, Misdirected};
 use crate::raft::{Snapshot, wire};
-use crate::raft_group::name::{AdoptError, Misdirected};
 
 impl Service {
     /// Accepts a raft message only if it comes from a node of this group and is addressed to this member.

@@ -7,8 +7,8 @@ use roadstead_rpc::{Dialer, ProcessRole};
 use tokio::time::timeout;
 
 use super::error::MembershipError;
+use crate::raft::group_name::{GroupName, Misdirected};
 use crate::raft::network::raft_client;
-use crate::raft_group::name::{GroupName, Misdirected};
 
 /// Checks that the raft member `node` is reachable at `address`. The process there has to respond within `time_limit`,
 /// and must have that node id and the same group name.

@@ -3,7 +3,7 @@
 use openraft::errors::ForwardToLeader;
 
 use crate::raft::Types;
-use crate::raft_group::name::AdoptError;
+use crate::raft::group_name::AdoptError;
 
 /// Why a change of the raft membership or of the leader failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

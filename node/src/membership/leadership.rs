@@ -15,8 +15,8 @@ use tokio::time::{Instant, timeout};
 use super::error::{MembershipError, no_quorum, not_leader, unavailable};
 use crate::Timing;
 use crate::raft::config::by_heartbeats;
+use crate::raft::group_name::GroupName;
 use crate::raft::{Group, Types};
-use crate::raft_group::name::GroupName;
 use crate::store::full_disk::Disk;
 
 /// Knows whether this member leads, and whether it hears from the leader.

@@ -47,9 +47,9 @@ pub(crate) use self::leadership::Leadership;
 use self::leadership::most_up_to_date;
 use crate::Timing;
 use crate::blocking::blocking;
+use crate::raft::group_name::{AdoptError, GroupName, new_name};
 use crate::raft::network::raft_client;
 use crate::raft::{self, Group, LogId, Types};
-use crate::raft_group::name::{AdoptError, GroupName, new_name};
 use crate::stop_reason::StopReason;
 
 /// Time limit for a new member to catch up. A snapshot of ten million entries over a slow link takes minutes.

@@ -7,6 +7,7 @@ pub(crate) mod codec;
 pub(crate) mod compaction;
 pub(crate) mod config;
 pub(crate) mod export;
+pub(crate) mod group_name;
 pub(crate) mod log;
 pub(crate) mod log_file;
 pub(crate) mod log_writer;

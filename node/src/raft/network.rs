@@ -44,7 +44,7 @@ use super::snapshot::SnapshotFile;
 use super::{Snapshot, Types, Vote, wire};
 use crate::blocking::blocking;
 use crate::clock_skew::ClockSkew;
-use crate::raft_group::name::GroupName;
+use crate::raft::group_name::GroupName;
 
 /// The assumed throughput of a slow link between members. The timeout of an `AppendEntries` call is extended by the
 /// time that its payload takes at this rate.

@@ -11,6 +11,7 @@ mod cache;
 pub mod configuration;
 #[cfg(any(test, feature = "test-util"))]
 pub mod conformance;
+pub(crate) mod eviction_and_protection;
 mod leases;
 #[cfg(any(test, feature = "test-util"))]
 pub mod memory;
@@ -197,7 +198,7 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::UpdateCleanupPolicy(update) => configuration::cleanup_policies::update(context, update),
         Command::DeleteCleanupPolicy(group) => configuration::cleanup_policies::delete(context, *group),
         Command::EvictUnused { region, group, protected, confirmed } => {
-            stored::eviction_and_protection::evict_unused(context, region, *group, protected, *confirmed)
+            eviction_and_protection::evict_unused(context, region, *group, protected, *confirmed)
         }
         Command::DropUnused { group, upstream, unused_since, after } => {
             cache::entry_quota::drop_unused(context, *group, *upstream, *unused_since, after.as_deref())
@@ -209,7 +210,7 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::Complete(completion) => cache::entries::complete(context, completion),
         Command::RecordAccess(access) => cache::entries::record_access_by_head(context, access),
         Command::PurgeEntry(entry) => cache::remove_entries::purge(context, entry),
-        Command::EvictObjects(eviction) => stored::eviction_and_protection::evict(context, eviction),
+        Command::EvictObjects(eviction) => eviction_and_protection::evict(context, eviction),
         Command::RetireObjects { region, objects } => stored::objects::retire_objects(context, region, objects),
         Command::ForgetRetired { region, objects } => stored::objects::forget(context, region, objects),
         Command::RecordRoute(key, route) => cache::entries::record_route(context, key, route),

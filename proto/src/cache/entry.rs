@@ -7,12 +7,12 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::tag_history::{SeenDigest, TagHistory};
 use crate::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use crate::epoch::{Epoch, FencingToken, Revision};
 use crate::image::digest::Digest;
 use crate::image::media_type::MediaType;
 use crate::image::name::{Reference, RepositoryName, Tag};
+use crate::image::tag_history::{SeenDigest, TagHistory};
 use crate::limits;
 use crate::time::Timestamp;
 

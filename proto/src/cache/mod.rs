@@ -3,4 +3,3 @@
 pub mod entry;
 pub mod lease;
 pub mod object;
-pub mod tag_history;

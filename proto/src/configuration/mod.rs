@@ -8,6 +8,7 @@ pub mod prefix;
 pub mod registry;
 pub mod rule;
 pub mod secret;
+pub mod team;
 pub mod token;
 pub mod upstream;
 

@@ -6,4 +6,4 @@ pub mod media_type;
 pub mod name;
 pub mod namespace;
 pub mod pattern;
-pub mod reference;
+pub mod tag_history;

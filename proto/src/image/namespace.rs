@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use url::Url;
 
-use crate::configuration::upstream::AuthMethod;
 use crate::limits;
 
 /// Names of Docker Hub in image references and in the configuration of container engines.
@@ -76,12 +75,9 @@ impl Namespace {
         DOCKER_HUB.contains(&self.as_str())
     }
 
-    /// Whether this is the host of a well-known public or cloud registry, such as `quay.io`. Such a host cannot be the
-    /// address of this Roadstead installation.
-    pub fn is_well_known(&self) -> bool {
-        self.is_docker_hub()
-            || PUBLIC.contains(&self.as_str())
-            || format!("https://{self}").parse().is_ok_and(|url| AuthMethod::of_cloud_at(&url).is_some())
+    /// Whether this is the host of a well-known public registry, such as `quay.io`.
+    pub fn is_public(&self) -> bool {
+        self.is_docker_hub() || PUBLIC.contains(&self.as_str())
     }
 
     /// Whether both name the same registry.

@@ -30,15 +30,16 @@ use futures::stream::BoxStream;
 use crate::cache::entry::{CachedEntry, EntryRef, ObjectKey, TagEntry, TagKey, Usage};
 use crate::cache::lease::{AcquireRequest, Acquired, Completion, LeaseKey, SessionId};
 use crate::cache::object::{ObjectsPage, ObjectsQuery, StorageQuery, StorageView};
-use crate::cache::tag_history::{DigestTags, DigestTagsQuery};
 use crate::configuration::Configuration;
 use crate::configuration::registry::{GroupId, RegionId, UpstreamId};
 use crate::epoch::{FencingToken, Revision};
 use crate::image::name::{RepositoryName, Tag};
+use crate::image::tag_history::DigestTags;
 use crate::metadata::command::Command;
 use crate::metadata::fleet::{Fleet, Registration, Report};
 pub use crate::metadata::outcome::WatchEvent;
 use crate::metadata::outcome::{CompletionResult, Outcome};
+use crate::metadata::query::DigestTagsQuery;
 use crate::metadata::query::{
     Consistency, ContentQuery, ContentView, EntryCounts, EntryPage, EntryQuery, Query, QueryResponse, TagView,
     TokenView,

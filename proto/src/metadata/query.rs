@@ -5,16 +5,24 @@ use crate::cache::entry::{
     BlobLocation, CachedEntry, ContentAccess, Descriptor, EntryRef, ObjectKey, Route, TagEntry, TagKey, Usage,
 };
 use crate::cache::object::{ObjectsPage, ObjectsQuery, StorageQuery, StorageView};
-use crate::cache::tag_history::{DigestTags, DigestTagsQuery};
 use crate::configuration::Configuration;
 use crate::configuration::registry::{GroupId, RegionId, UpstreamId};
 use crate::configuration::token::Token;
 use crate::epoch::Revision;
 use crate::image::digest::Digest;
 use crate::image::name::{RepositoryName, Tag};
+use crate::image::tag_history::DigestTags;
 use crate::records::statistics::{StatisticsPage, StatisticsQuery};
 use crate::records::story::search::{FoundStories, StoryQuery};
 use crate::time::Timestamp;
+
+/// Asks which tags have pointed to a manifest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DigestTagsQuery {
+    pub upstreams: Vec<UpstreamId>,
+    pub repository: RepositoryName,
+    pub digest: Digest,
+}
 
 /// How up to date a read must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -55,17 +55,6 @@ pub fn account_label(kind: &str, name: &str) -> String {
     chars.map(|char| if char.is_control() { ' ' } else { char }).collect()
 }
 
-/// The team that an account label belongs to. For a CI job, that is the first segment of its project: `shop` for
-/// `job:shop/checkout`. For a Kubernetes service account, it is the namespace. Any other account is its own team.
-pub fn team(account: &str) -> &str {
-    let Some(project) = account.strip_prefix("job:") else { return account };
-    let first_part = match project.strip_prefix("system:serviceaccount:") {
-        Some(service_account) => service_account.split_once(':'),
-        None => project.split_once('/'),
-    };
-    first_part.map_or(project, |(team, _)| team)
-}
-
 impl Counts {
     /// The fields that are added up, in the order of their protobuf numbers.
     fn sums(&mut self) -> [&mut u64; 13] {

@@ -7,7 +7,6 @@ use crate::cache::lease::Holder;
 use crate::cache::object::{
     EvictObjects, ObjectsPage, ObjectsQuery, RetiredObject, StorageQuery, StorageView, StoreUsage, StoredObject,
 };
-use crate::cache::tag_history::{DigestTag, DigestTags, DigestTagsQuery, SeenDigest};
 use crate::configuration::cleanup_policy::{CleanupPolicy, CleanupRun};
 use crate::configuration::identity_provider::{
     Claim, ClaimRule, ClaimRuleSettings, GitLabInstance, IdentityProvider, ProjectRule,
@@ -18,9 +17,11 @@ use crate::configuration::secret::SealedSecret;
 use crate::configuration::token::{SigningKey, Token, TokenUse};
 use crate::configuration::upstream::{Credentials, Rotation, Upstream};
 use crate::configuration::{Configuration, ConfigurationQuota};
+use crate::image::tag_history::{DigestTag, DigestTags, SeenDigest};
 use crate::metadata::command::{CreateRegistry, CreateToken, UpdateRegistry};
 use crate::metadata::fleet::{Fleet, Report};
 use crate::metadata::outcome::Change;
+use crate::metadata::query::DigestTagsQuery;
 use crate::metadata::query::{ContentQuery, ContentView, EntryPage, EntryQuery, TagView, TokenView, UpstreamContent};
 use crate::metadata::row::{Counters, EntryCount, EntryUse, Indexed, LastUse, Lease, Purge, Session, SweepProgress};
 use crate::pb::meta::v1 as pb;

@@ -9,7 +9,6 @@ use super::codec::{DecodeError, Record};
 use crate::cache::entry::{BlobLocation, ContentAccess, ContentKind, EntryRef, ObjectKey, Route, TagEntry, Usage};
 use crate::cache::lease::{GatewayId, LeaseKey, SessionId};
 use crate::cache::object::{EvictionPosition, ProtectedImages, StoreUsage, StoredObject};
-use crate::cache::tag_history::TagHistory;
 use crate::configuration::cleanup_policy::{Cadence, CleanupSettings, KeepDays};
 use crate::configuration::counterpart::CounterpartExceptions;
 use crate::configuration::identity_provider::{
@@ -35,6 +34,7 @@ use crate::image::media_type::MediaType;
 use crate::image::name::{Reference, RepositoryName, Tag};
 use crate::image::namespace::Namespace;
 use crate::image::pattern::Pattern;
+use crate::image::tag_history::TagHistory;
 use crate::metadata::fleet::Report;
 use crate::metadata::query::Consistency;
 use crate::metadata::row::EntryCount;

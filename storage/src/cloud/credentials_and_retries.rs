@@ -17,10 +17,11 @@ use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 use roadstead_proto::limits;
 
 use super::breaker::Breaker;
-use super::ca_file::{CaFile, Connector};
+use super::connector::Connector;
 use super::timeouts::{BACKGROUND_TIMEOUT, Limited, READ_TIMEOUT};
 use crate::config::{Azure, Cloud, Gcs, S3, S3Credentials, Service};
 use crate::error::Cause;
+use crate::local_files::ca_file::CaFile;
 use crate::object::Bucket;
 use crate::object::plain_cause;
 

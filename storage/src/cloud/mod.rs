@@ -5,10 +5,10 @@
 
 mod aws_identity;
 pub(crate) mod breaker;
-pub mod ca_file;
 pub mod capabilities;
+mod connector;
 pub(crate) mod credentials_and_retries;
 mod http;
 mod timeouts;
 
-pub use self::aws_identity::{aws_from_environment, hop_limit_advice};
+pub use self::aws_identity::aws_from_environment;

@@ -9,11 +9,11 @@ use bytes::Bytes;
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::limits::CHUNK_BYTES;
 
-use super::verified_files::VerifiedFiles;
 use crate::blob::{BlobStore, BlobStream};
 use crate::checksums::BLOCK_BYTES;
 use crate::disk_tier::DiskTier;
 use crate::error::{Damage, StorageError};
+use crate::local_files::verified_files::VerifiedFiles;
 use crate::memory_use::caches::{Chunk, ChunkKey, ChunkMemory, into_blocks};
 use crate::memory_use::read_budget::{ReadBudget, ReadBudgetShare};
 use crate::metrics::{Lookup, MemoryMetrics};

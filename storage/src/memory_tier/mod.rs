@@ -39,6 +39,5 @@ mod chunks_loaded_at_once;
 mod loader;
 mod range_reader;
 mod store;
-pub mod verified_files;
 
 pub use store::{Memory, TieredStore};

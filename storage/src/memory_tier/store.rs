@@ -14,14 +14,14 @@ use roadstead_proto::time::Timestamp;
 
 use super::loader::{LoadedObject, Loader};
 use super::range_reader::RangeReader;
-use super::verified_files::VerifiedFiles;
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl, check_range};
 use crate::disk_tier::DiskTier;
 use crate::error::StorageError;
+use crate::local_files::temp_file::TempFile;
+use crate::local_files::verified_files::VerifiedFiles;
 use crate::memory_use::caches::{ChunkKey, ChunkMemory};
 use crate::memory_use::read_budget::ReadBudget;
 use crate::metrics::MemoryMetrics;
-use crate::temp_file::TempFile;
 
 /// Caches 4 MiB chunks of objects in memory, in front of a slower store (a directory or a bucket).
 ///

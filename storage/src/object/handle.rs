@@ -16,7 +16,7 @@ use super::one_writer_per_key::Writers;
 use super::upload_concurrency::Options;
 use crate::checksums::ChecksumKeys;
 use crate::error::{Operation, StorageError};
-use crate::memory_tier::verified_files::VerifiedFiles;
+use crate::local_files::verified_files::VerifiedFiles;
 use crate::memory_use::buffer_pool::Pool;
 use crate::memory_use::caches::ChecksumMemory;
 use crate::object::error::{from_file_error, ignore_missing, translate};

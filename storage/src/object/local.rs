@@ -19,9 +19,9 @@ use roadstead_proto::image::digest::{Algorithm, Digest};
 use roadstead_proto::offload::offload;
 
 use crate::checksums::ChecksumBuilder;
-use crate::free_space::FreeSpaceFloor;
+use crate::local_files::free_space::FreeSpaceFloor;
+use crate::local_files::temp_file::TempFile;
 use crate::paths;
-use crate::temp_file::TempFile;
 
 /// Why a directory cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -27,6 +27,7 @@ pub use cluster_objects::{Backup, ClusterObjects};
 pub(crate) use error::{ignore_missing, without_object};
 pub use format_marker::BackendError;
 pub use local::LocalError;
+pub use plain_error::hop_limit_advice;
 pub(crate) use plain_error::plain_cause;
 pub(crate) use tier::Bucket;
 pub use tier::ObjectTier;

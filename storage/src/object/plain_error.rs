@@ -2,7 +2,6 @@
 
 use roadstead_https::plain_error;
 
-use crate::cloud::hop_limit_advice;
 use crate::error::{BodyError, Cause, with_causes};
 
 pub(crate) fn plain_cause(error: &object_store::Error) -> Cause {
@@ -69,6 +68,15 @@ fn advice_for_text(text: &str) -> Option<&'static str> {
     } else {
         roadstead_https::advice(text)
     }
+}
+
+/// Returns advice for the operator if the error `text` shows a failure to get a session token from the EC2 instance
+/// metadata service. The token response has a hop limit, so by default it does not reach a container.
+pub fn hop_limit_advice(text: &str) -> Option<&'static str> {
+    text.contains("/latest/api/token").then_some(
+        "no credentials were found: set them, or run on an instance that has a role; a container there needs a hop limit of 2, \
+         which `aws ec2 modify-instance-metadata-options --http-put-response-hop-limit 2` sets",
+    )
 }
 
 #[cfg(test)]

@@ -23,12 +23,12 @@ use super::{list, multipart_upload, read, write};
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
 use crate::checksums::ChecksumKeys;
 use crate::error::{Operation, StorageError, TaskAborted};
-use crate::free_space::FreeSpaceFloor;
-use crate::memory_tier::verified_files::VerifiedFiles;
+use crate::local_files::free_space::FreeSpaceFloor;
+use crate::local_files::temp_file::TempFile;
+use crate::local_files::verified_files::VerifiedFiles;
 use crate::memory_use::caches::ChecksumMemory;
 use crate::object::error::without_object;
 use crate::paths;
-use crate::temp_file::TempFile;
 
 /// The clients of a bucket. Names are relative to the configured prefix.
 #[derive(Clone)]

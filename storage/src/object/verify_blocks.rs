@@ -19,7 +19,7 @@ use roadstead_proto::offload::offload;
 
 use crate::checksums::{BLOCK_BYTES, ChecksumBuilder, ChecksumKeys, Checksums};
 use crate::error::{Damage, Operation, StorageError, TaskAborted};
-use crate::memory_tier::verified_files::VerifiedFile;
+use crate::local_files::verified_files::VerifiedFile;
 use crate::memory_use::buffer_pool::Pool;
 use crate::object::error::translate;
 use crate::object::handle::Inner;

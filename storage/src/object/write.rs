@@ -32,11 +32,11 @@ use super::{multipart_upload, stored_checksums};
 use crate::blob::{ObjectStat, PutBody};
 use crate::checksums::ChecksumBuilder;
 use crate::error::{Operation, Rejection, StorageError, TaskAborted};
+use crate::local_files::temp_file::TempFile;
 use crate::object::error::{from_file_error, translate};
 use crate::object::handle::Inner;
 use crate::part_sizes::part_at;
 use crate::paths;
-use crate::temp_file::TempFile;
 
 /// Pieces of a body below this size are copied into a common buffer. Otherwise a slow body would become a list of
 /// thousands of small slices, each of which keeps its whole network buffer in memory.

@@ -13,7 +13,7 @@ use roadstead_proto::time::Timestamp;
 
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
 use crate::error::{Operation, StorageError};
-use crate::temp_file::TempFile;
+use crate::local_files::temp_file::TempFile;
 
 /// Counts the calls to an inner store.
 #[derive(Debug)]

@@ -11,7 +11,7 @@ use roadstead_proto::time::Timestamp;
 
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
 use crate::error::StorageError;
-use crate::temp_file::TempFile;
+use crate::local_files::temp_file::TempFile;
 
 /// Adds URLs to an inner store. No server listens at them.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use object_store::memory::InMemory;
 use roadstead_storage::blob::BlobStore as _;
 use roadstead_storage::config::DiskConfig;
 use roadstead_storage::disk_tier::DiskTier;
-use roadstead_storage::free_space::FreeSpaceFloor;
+use roadstead_storage::local_files::free_space::FreeSpaceFloor;
 use roadstead_storage::memory_tier::{Memory, TieredStore};
 use roadstead_storage::testing::counting::CountingStore;
 use roadstead_storage::testing::sample::{Sample, checksum_keys, collect};

@@ -14,7 +14,7 @@ use roadstead_api::client::{Client, PER_PAGE_MAX, Page, ResponseError};
 use roadstead_api::endpoints::{Lines, Request};
 use roadstead_https::{HttpVersion, Proxies, client_builder};
 use roadstead_proto::certificate_expiry::expiry;
-use roadstead_proto::image::reference::without_command;
+use roadstead_proto::image_reference::without_command;
 use roadstead_proto::time::Timestamp;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use roadstead_base::config::Redirects;
 use roadstead_cli_common::text_forms::DurationText;
 use roadstead_proto::configuration::registry::RegionId;
-use roadstead_storage::cloud::ca_file::CaFile;
 use roadstead_storage::config::{Azure, Backend, Cloud, Config, ConfigError, Gcs, S3, S3Credentials, Service};
+use roadstead_storage::local_files::ca_file::CaFile;
 
 use super::secret_reference::{SecretError, SecretReference, Variable};
 use super::storage_options::{

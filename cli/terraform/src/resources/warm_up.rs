@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use roadstead_api::{spec, v1};
-use roadstead_proto::image::reference::{ImageReference, without_command};
+use roadstead_proto::image_reference::{ImageReference, without_command};
 use serde_json::{Value, json};
 
 use crate::failure::Failure;

@@ -11,6 +11,7 @@
 pub mod challenge;
 pub mod error;
 pub mod first_signing_key;
+pub mod identity_providers;
 pub mod jwt;
 pub mod parse_authorization_header;
 pub mod scope;
@@ -36,8 +37,8 @@ use roadstead_proto::limits;
 use roadstead_proto::time::Timestamp;
 
 use crate::authentication::error::AuthError;
-use crate::identity_providers::IdentityProviders;
-use crate::identity_providers::external_identity::{ExternalIdentity, job_account};
+use crate::authentication::identity_providers::IdentityProviders;
+use crate::authentication::identity_providers::external_identity::{ExternalIdentity, job_account};
 
 /// The principal that a request comes from.
 #[derive(Debug, Clone)]

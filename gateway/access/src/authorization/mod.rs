@@ -16,7 +16,7 @@ use roadstead_proto::configuration::registry::{Registry, RegistryId};
 use roadstead_proto::configuration::rule::ImageRules;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::image::namespace::Namespace;
-use roadstead_proto::image::reference::ImageReference;
+use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::records::statistics::account_label;
 use roadstead_proto::time::Timestamp;
 

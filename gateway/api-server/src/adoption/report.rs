@@ -11,9 +11,10 @@ use roadstead_api::{
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
+use roadstead_proto::configuration::team::team;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::name::Tag;
-use roadstead_proto::records::statistics::{Counts, team};
+use roadstead_proto::records::statistics::Counts;
 use roadstead_proto::time::Timestamp;
 use tokio::time::Instant;
 

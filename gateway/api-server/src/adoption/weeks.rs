@@ -2,9 +2,10 @@
 
 use roadstead_api::PrincipalPulls;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
+use roadstead_proto::configuration::team::team;
 use roadstead_proto::day::Day;
 use roadstead_proto::image::name::{RepositoryName, Tag};
-use roadstead_proto::records::statistics::{Counts, StatisticsPage, StatisticsRow, team};
+use roadstead_proto::records::statistics::{Counts, StatisticsPage, StatisticsRow};
 use roadstead_proto::time::Timestamp;
 
 pub const WEEK_DAYS: u32 = 7;

@@ -20,8 +20,8 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::error::{UpstreamAnswer, UpstreamMiss};
+use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::requests::blob_requests;
-use roadstead_upstream::requests::deadline::Deadline;
 use tracing::debug;
 
 use super::blob_target::BlobTarget;

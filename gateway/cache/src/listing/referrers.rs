@@ -17,7 +17,7 @@ use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::limits;
 use roadstead_proto::offload::offload;
 use roadstead_upstream::error::UpstreamAnswer;
-use roadstead_upstream::requests::deadline::Deadline;
+use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::requests::{list_requests, referrers_index};
 use tracing::warn;
 

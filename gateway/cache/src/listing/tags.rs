@@ -19,7 +19,7 @@ use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::limits;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::error::{UpstreamAnswer, UpstreamFault};
-use roadstead_upstream::requests::deadline::Deadline;
+use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::requests::list_requests;
 
 use super::Lister;

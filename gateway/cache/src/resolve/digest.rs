@@ -15,7 +15,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::trace;
 use roadstead_upstream::error::UpstreamAnswer;
-use roadstead_upstream::requests::deadline::Deadline;
+use roadstead_upstream::protocol::deadline::Deadline;
 use tracing::warn;
 
 use super::result::{LookupKey, ResolveResult, Resolved, joined_result};

@@ -17,7 +17,7 @@ use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::time::Timestamp;
 use roadstead_upstream::error::{UpstreamAnswer, UpstreamMiss};
 use roadstead_upstream::health::by_source::Circuit;
-use roadstead_upstream::requests::deadline::Deadline;
+use roadstead_upstream::protocol::deadline::Deadline;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 use roadstead_access::authorization::Permit;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::single_flight::{Abandoned, FlightRole};
-use roadstead_proto::cache::tag_history::TagHistory;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::epoch::{Epoch, Revision};
 use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::image::tag_history::TagHistory;
 
 use crate::fetch::error::FetchError;
 use crate::fetch::manifests::Manifest;

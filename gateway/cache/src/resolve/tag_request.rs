@@ -12,7 +12,7 @@ use roadstead_proto::image::name::Reference;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::time::Timestamp;
 use roadstead_upstream::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
-use roadstead_upstream::requests::deadline::Deadline;
+use roadstead_upstream::protocol::deadline::Deadline;
 use tracing::info;
 
 use super::freshness::{CachedCopies, CachedCopy, TagState, is_usable};

@@ -14,7 +14,7 @@ use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::time::Timestamp;
 use roadstead_upstream::error::UpstreamAnswer;
-use roadstead_upstream::requests::deadline::Deadline;
+use roadstead_upstream::protocol::deadline::Deadline;
 
 use super::fall_back_to_cached_copy::{is_outage, serve_stale, with_own_copy};
 use super::freshness::{CachedCopies, TagState};

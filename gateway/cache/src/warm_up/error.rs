@@ -8,7 +8,7 @@ use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::image::namespace::Namespace;
-use roadstead_proto::image::reference::ImageReferenceError;
+use roadstead_proto::image_reference::ImageReferenceError;
 
 use crate::fetch::error::FetchError;
 

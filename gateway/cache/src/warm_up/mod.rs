@@ -26,7 +26,7 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
-use roadstead_proto::image::reference::ImageReference;
+use roadstead_proto::image_reference::ImageReference;
 use roadstead_records::statistics::UsageLog;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::health::by_source::Circuit;

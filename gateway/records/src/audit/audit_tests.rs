@@ -28,7 +28,7 @@ use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Bootstrap, Command};
 use roadstead_proto::time::Timestamp;
 use roadstead_state::memory::InMemoryMeta;
-use roadstead_storage::free_space::FreeSpaceFloor;
+use roadstead_storage::local_files::free_space::FreeSpaceFloor;
 use roadstead_storage::object::{ObjectTier, Options, SegmentName, Segments};
 use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
 use roadstead_storage::testing::gate::Gate;

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use roadstead_proto::day::Day;
 use roadstead_proto::limits;
 use roadstead_proto::time::Timestamp;
-use roadstead_storage::free_space::FreeSpaceFloor;
+use roadstead_storage::local_files::free_space::FreeSpaceFloor;
 use roadstead_storage::object::SegmentName;
 
 /// The name of the local audit log file that is currently being written. That file must not be uploaded or removed.

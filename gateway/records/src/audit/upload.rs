@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use roadstead_proto::limits;
 use roadstead_proto::offload::offload;
-use roadstead_storage::free_space::volume_of;
+use roadstead_storage::local_files::free_space::volume_of;
 use roadstead_storage::object::Segments;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;

@@ -9,7 +9,7 @@ use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::offload::offload;
-use roadstead_storage::free_space::FreeSpaceFloor;
+use roadstead_storage::local_files::free_space::FreeSpaceFloor;
 use roadstead_storage::object::Segments;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::MissedTickBehavior;

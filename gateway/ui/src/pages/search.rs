@@ -5,7 +5,7 @@ use axum::Router;
 use axum::response::{Html, IntoResponse as _, Redirect};
 use axum::routing::get;
 use roadstead_api::{FullRegistry, FullUpstream, Image, ImageQuery, v1};
-use roadstead_proto::image::reference::{ImageReference, with_reference};
+use roadstead_proto::image_reference::{ImageReference, with_reference};
 use roadstead_proto::records::story::search_terms::is_request_id;
 
 use super::images::{self, SharedImages};

@@ -6,7 +6,7 @@ use axum::Router;
 use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::get;
 use roadstead_api::{Cause, CauseCount, Stage, Story, Time, TrafficFilter, TrafficQuery, TrafficStep, Why, v1};
-use roadstead_proto::image::reference::with_reference;
+use roadstead_proto::image_reference::with_reference;
 use roadstead_proto::records::story::search_terms::SearchTerms;
 use roadstead_proto::time::Timestamp;
 use serde_json::json;

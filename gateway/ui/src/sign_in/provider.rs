@@ -9,7 +9,7 @@ use axum::routing::get;
 use axum::{Extension, Router};
 use http::StatusCode;
 use http::header::SET_COOKIE;
-use roadstead_access::identity_providers::code_flow::{Attempt, SignInError};
+use roadstead_access::authentication::identity_providers::code_flow::{Attempt, SignInError};
 use roadstead_gateway::Backend;
 use roadstead_proto::configuration::secret::Secret;
 

@@ -4,7 +4,7 @@ use roadstead_base::config::StorageLimit;
 use roadstead_proto::day::Day;
 use roadstead_proto::limits;
 use roadstead_records::audit::{AUDIT_MAX_BYTES, StoredDays};
-use roadstead_storage::free_space::{Volume, volume_of};
+use roadstead_storage::local_files::free_space::{Volume, volume_of};
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 

@@ -1,7 +1,7 @@
 //! How much space the object store may take, and how much has to be evicted.
 
 use roadstead_proto::cache::object::StoreUsage;
-use roadstead_storage::free_space::Volume;
+use roadstead_storage::local_files::free_space::Volume;
 
 /// Eviction begins when the store reaches this percentage of its size limit. It begins before the store is full,
 /// because deletions take some seconds.

@@ -6,7 +6,7 @@
 //! if two gateways briefly act as keeper, and another gateway can take over at any point.
 //!
 //! `roadstead_state::stored::objects` decides when an object is retired.
-//! `roadstead_state::stored::eviction_and_protection` chooses what to evict. [`roadstead_cache::stored_objects`] counts
+//! `roadstead_state::eviction_and_protection` chooses what to evict. [`roadstead_cache::stored_objects`] counts
 //! reads.
 
 mod audit_log_size_limit;
@@ -37,7 +37,7 @@ use roadstead_proto::metadata::{MetaError, MetaStore};
 use roadstead_records::audit::AuditRetention;
 use roadstead_storage::blob::BlobStore;
 use roadstead_storage::disk_tier::DiskTier;
-use roadstead_storage::free_space::volume_of;
+use roadstead_storage::local_files::free_space::volume_of;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 

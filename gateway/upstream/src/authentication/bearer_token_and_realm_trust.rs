@@ -23,15 +23,15 @@ use roadstead_proto::time::Monotonic;
 use serde::Deserialize;
 use url::{Host, Url};
 
-use super::parse_challenge::{Challenge, SentChallenge};
 use super::refused_password_backoff::{CredentialGuard, UpstreamAccount};
 use crate::error::{UpstreamAnswer, UpstreamFault};
 use crate::passwords::Passwords;
-use crate::requests::classify_response::StatusResponse;
-use crate::requests::deadline::Deadline;
-use crate::requests::host_in_errors;
-use crate::requests::redirect_url::{self, RedirectChain, is_redirect};
-use crate::requests::response_body::read_body;
+use crate::protocol::classify_response::StatusResponse;
+use crate::protocol::deadline::Deadline;
+use crate::protocol::host_in_errors;
+use crate::protocol::parse_challenge::{Challenge, SentChallenge};
+use crate::protocol::redirect_url::{self, RedirectChain, is_redirect};
+use crate::protocol::response_body::read_body;
 
 /// Lifetime of a token if the response names none (token specification).
 const TOKEN_DEFAULT_LIFETIME: Duration = Duration::from_mins(1);
@@ -69,7 +69,7 @@ pub(crate) struct Authorization {
     pub(crate) answers: SentChallenge,
     /// When the bearer token was fetched, if it was taken from the token cache. `None` for a token that was just
     /// fetched.
-    pub(super) cached_at: Option<Monotonic>,
+    pub(crate) cached_at: Option<Monotonic>,
 }
 
 impl Authorization {

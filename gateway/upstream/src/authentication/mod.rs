@@ -1,7 +1,5 @@
-//! Signs in to upstreams with a password or a bearer token.
+//! What the gateway keeps for signing in to upstreams: bearer tokens, and the passwords that were refused.
 
 pub(crate) mod bearer_token_and_realm_trust;
 pub mod known_repositories;
-pub(crate) mod parse_challenge;
 pub mod refused_password_backoff;
-pub(crate) mod sign_in;

@@ -37,7 +37,7 @@ use tracing::{info, warn};
 
 use crate::error::UpstreamFault;
 use crate::metrics::UpstreamMetrics;
-use crate::requests::deadline::Deadline;
+use crate::protocol::deadline::Deadline;
 
 /// The first pause after a refused sign-in. Docker Hub locks an account after about ten failed sign-ins.
 const PASSWORD_PAUSE: Duration = Duration::from_mins(1);
@@ -199,7 +199,7 @@ impl CredentialGuard {
     /// After an upstream has denied access to a repository, checks whether the password is wrong. `sign_in` must try
     /// the password without naming that repository. Concurrent requests share one check, so that a wrong password is
     /// sent only once more.
-    pub(super) async fn check_password(
+    pub(crate) async fn check_password(
         &self,
         account: &UpstreamAccount,
         sign_in: impl Future<Output = Result<(), UpstreamFault>>,
@@ -233,7 +233,7 @@ impl CredentialGuard {
     /// The last two repositories that were pulled successfully with these credentials. When a registry refuses a
     /// request, a retry with one of them shows whether the password is wrong or only the requested name. Two are kept,
     /// because the refused request may have been for one of them.
-    pub(super) fn known_repositories(&self, account: &UpstreamAccount) -> impl Iterator<Item = RepositoryName> + use<> {
+    pub(crate) fn known_repositories(&self, account: &UpstreamAccount) -> impl Iterator<Item = RepositoryName> + use<> {
         let repositories =
             self.attempts.get(&account.source).map(|attempts| attempts.state.lock().repositories.clone());
         repositories.into_iter().flatten().flatten()

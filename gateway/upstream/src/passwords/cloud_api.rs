@@ -16,7 +16,7 @@ use roadstead_base::http_exchange::{HttpExchange, HttpRequest};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::time::Timestamp;
-use roadstead_storage::cloud::hop_limit_advice;
+use roadstead_storage::object::hop_limit_advice;
 use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -19,13 +19,13 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::media_type::MediaType;
 use roadstead_proto::image::name::RepositoryName;
 
-use super::deadline::slow_proxy_wait::Preparation;
-use super::headers::{content_length, header};
 use super::send_and_follow_redirects::{FinalHop, UpstreamRequest};
 use crate::client::UpstreamClient;
 use crate::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
+use crate::protocol::deadline::Deadline;
+use crate::protocol::deadline::slow_proxy_wait::Preparation;
+use crate::protocol::headers::{content_length, header};
 use crate::request_kind::RequestKind;
-use crate::requests::deadline::Deadline;
 
 /// A blob up to this size is inspected to rule out that it is a manifest, because most registries also serve manifests
 /// under `/blobs/`.

@@ -17,15 +17,16 @@ use roadstead_proto::offload::offload;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::classify_response::web_page;
 use super::manifest_requests::{self, FetchedManifest};
-use super::response_body::read_body;
+use super::referrers_index;
 use super::send_and_follow_redirects::UpstreamRequest;
-use super::{link_header, referrers_index};
 use crate::client::UpstreamClient;
 use crate::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
+use crate::protocol::classify_response::web_page;
+use crate::protocol::deadline::Deadline;
+use crate::protocol::link_header;
+use crate::protocol::response_body::read_body;
 use crate::request_kind::{Purpose, RequestKind};
-use crate::requests::deadline::Deadline;
 
 /// Tags requested per page. Docker Hub and Quay return at most 100, others any number.
 const TAGS_PAGE: usize = 1000;

@@ -11,14 +11,14 @@ use roadstead_proto::image::media_type::{MANIFEST_ACCEPT, MediaType};
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::limits;
 
-use super::classify_response::is_head_inconclusive;
-use super::headers::header;
-use super::response_body::read_body;
 use super::send_and_follow_redirects::UpstreamRequest;
 use crate::client::UpstreamClient;
 use crate::error::{UpstreamAnswer, UpstreamDenial, UpstreamFault, UpstreamMiss};
+use crate::protocol::classify_response::is_head_inconclusive;
+use crate::protocol::deadline::Deadline;
+use crate::protocol::headers::header;
+use crate::protocol::response_body::read_body;
 use crate::request_kind::{Purpose, RequestKind};
-use crate::requests::deadline::Deadline;
 
 /// Longest upstream `ETag` that is recorded.
 const UPSTREAM_ETAG_MAX: usize = 256;

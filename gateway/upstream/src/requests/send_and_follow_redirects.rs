@@ -21,20 +21,20 @@ use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::trace;
 use tokio::sync::Notify;
 
-use super::classify_response::{StatusResponse, check_content, is_broken_link, web_page};
-use super::deadline::Deadline;
-use super::deadline::slow_proxy_wait::Preparation;
-use super::host_in_errors::host_of;
-use super::redirect_url::{self, RedirectChain, is_redirect};
-use super::response_body::TrackedBody;
 use crate::authentication::bearer_token_and_realm_trust::Authorization;
 use crate::authentication::refused_password_backoff::UpstreamAccount;
-use crate::authentication::sign_in::{SignIn, ping};
 use crate::client::{Hop, UpstreamClient};
 use crate::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use crate::health::by_source::Circuit;
 use crate::health::circuit_breaker::Attempt;
+use crate::protocol::classify_response::{StatusResponse, check_content, is_broken_link, web_page};
+use crate::protocol::deadline::Deadline;
+use crate::protocol::deadline::slow_proxy_wait::Preparation;
+use crate::protocol::host_in_errors::host_of;
+use crate::protocol::redirect_url::{self, RedirectChain, is_redirect};
+use crate::protocol::response_body::TrackedBody;
 use crate::request_kind::{Purpose, RequestKind};
+use crate::requests::sign_in::{SignIn, ping};
 
 /// How long a blob request without a response keeps its slot in the limit on concurrent sign-ins. This short time
 /// applies only if the upstream has just accepted the password, so that it is unlikely to be wrong.

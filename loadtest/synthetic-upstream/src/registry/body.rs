@@ -17,9 +17,9 @@ use tokio::sync::watch;
 
 use super::counters::CountedRequest;
 use super::faults::connection::ServerConnection;
-use super::faults::expiry::Expiry;
 use super::faults::pace::{AnswerLimiter, BandwidthLimiter};
 use super::faults::plan::Cut;
+use super::planned_expiry::Expiry;
 use crate::content::Content;
 
 pub(super) type Body = UnsyncBoxBody<Bytes, Infallible>;

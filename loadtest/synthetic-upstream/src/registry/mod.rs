@@ -14,6 +14,7 @@ mod counters;
 mod dispatch;
 mod faults;
 mod listener;
+pub(crate) mod planned_expiry;
 mod profile;
 mod rate;
 mod repositories;

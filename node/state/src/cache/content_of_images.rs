@@ -3,11 +3,11 @@
 use std::collections::{HashMap, HashSet};
 
 use roadstead_proto::cache::entry::TagEntry;
-use roadstead_proto::cache::tag_history::TagHistory;
 use roadstead_proto::configuration::registry::{Link, Registry, UpstreamId};
 use roadstead_proto::configuration::rule::ImageRules;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
+use roadstead_proto::image::tag_history::TagHistory;
 use roadstead_proto::metadata::row::Children;
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;

@@ -6,4 +6,5 @@ mod entry_index;
 pub(crate) mod entry_quota;
 pub(crate) mod invalidated_entries;
 pub(crate) mod last_used;
+pub(crate) mod references;
 pub(crate) mod remove_entries;

@@ -11,9 +11,9 @@ use roadstead_proto::metadata::row::{Children, Purge};
 use super::content_of_images::{self, RepositoryImages};
 use super::entries::{digest_entry, is_image};
 use super::entry_index::{self, IndexPosition};
+use crate::cache::references;
 use crate::configuration::links;
 use crate::rows::{load, load_all, store};
-use crate::stored::references;
 use crate::table::{self, Table};
 use crate::{ApplyError, Context};
 

@@ -1,4 +1,4 @@
-//! Cleanup policies: their settings, their schedule and the result of the last run. [`crate::stored::eviction_and_protection`] applies the age limit.
+//! Cleanup policies: their settings, their schedule and the result of the last run. [`crate::eviction_and_protection`] applies the age limit.
 
 use roadstead_proto::cache::object::Evicted;
 use roadstead_proto::configuration::cleanup_policy::{CleanupPolicy, CleanupRun, CleanupSettings};

@@ -7,9 +7,10 @@
 use std::collections::BTreeSet;
 
 use roadstead_proto::cache::entry::{ContentAccess, TagEntry};
-use roadstead_proto::cache::tag_history::{DigestTag, DigestTags, DigestTagsQuery, SeenDigest};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::tag_history::{DigestTag, DigestTags, SeenDigest};
+use roadstead_proto::metadata::query::DigestTagsQuery;
 use roadstead_proto::metadata::row::Children;
 use roadstead_proto::wire::Record as _;
 

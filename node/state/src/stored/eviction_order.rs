@@ -42,7 +42,7 @@ const PAGE: usize = 100;
 
 /// Updates the position of an object in the eviction order, and the space that its group takes. `before` is `None` for
 /// a new object, and `after` is `None` for a removed one.
-pub(super) fn replace(
+pub(crate) fn replace(
     context: &mut Context<'_>,
     region: &RegionId,
     digest: &Digest,
@@ -77,7 +77,7 @@ pub(super) fn replace(
     Ok(())
 }
 
-pub(super) fn usage(context: &Context<'_>, region: &RegionId, group: GroupId) -> Result<GroupUsage, ApplyError> {
+pub(crate) fn usage(context: &Context<'_>, region: &RegionId, group: GroupId) -> Result<GroupUsage, ApplyError> {
     Ok(load(context.rows, Table::GroupUsage, &table::group_usage_key(region, group))?.unwrap_or_default())
 }
 
@@ -106,7 +106,7 @@ fn part_of(total: u64, mut taken: Vec<u64>) -> u64 {
 }
 
 /// The digests of at most `limit` objects that an earlier eviction has marked as part of a protected image.
-pub(super) fn protected(context: &Context<'_>, region: &RegionId, limit: usize) -> Result<Vec<Digest>, ApplyError> {
+pub(crate) fn protected(context: &Context<'_>, region: &RegionId, limit: usize) -> Result<Vec<Digest>, ApplyError> {
     let mut found = Vec::new();
     for (group, _) in all_usage(context, region)? {
         let prefix = table::group_queue(region, group, QueueKind::Regular);
@@ -153,7 +153,7 @@ impl Queue {
 }
 
 /// What an eviction is for.
-pub(super) enum Goal {
+pub(crate) enum Goal {
     /// Frees space until the stored objects take at most `live_bytes`. `part` is the fair share of each group (tenant),
     /// in bytes.
     Space {
@@ -178,9 +178,9 @@ pub(super) enum Goal {
 }
 
 /// Yields the candidates for one batch of an eviction, in the order in which they are evicted.
-pub(super) struct EvictionOrder {
-    pub(super) region: RegionId,
-    pub(super) goal: Goal,
+pub(crate) struct EvictionOrder {
+    pub(crate) region: RegionId,
+    pub(crate) goal: Goal,
     unread: Vec<Queue>,
     all: Vec<Queue>,
     /// How many more objects this batch of the eviction may examine.
@@ -189,7 +189,7 @@ pub(super) struct EvictionOrder {
 
 impl EvictionOrder {
     /// The eviction order for freeing space in a store that is too full. It yields at most `step` objects.
-    pub(super) fn for_space(context: &Context<'_>, eviction: &EvictObjects, step: usize) -> Result<Self, ApplyError> {
+    pub(crate) fn for_space(context: &Context<'_>, eviction: &EvictObjects, step: usize) -> Result<Self, ApplyError> {
         let EvictObjects { ref region, live_bytes, divided_bytes, .. } = *eviction;
         let usage = all_usage(context, region)?;
         let queues = |kind| usage.iter().map(move |(group, _)| Queue::new(region, *group, kind));
@@ -209,7 +209,7 @@ impl EvictionOrder {
 
     /// The eviction order for the age limit of a group. It yields at most `step` of the group's objects that were last
     /// used before `unused_since`.
-    pub(super) fn for_age(
+    pub(crate) fn for_age(
         context: &Context<'_>,
         region: &RegionId,
         group: GroupId,
@@ -226,7 +226,7 @@ impl EvictionOrder {
 
     /// The next object to evict, and its position in the eviction order. The object may already have been removed
     /// together with an image that was evicted earlier.
-    pub(super) fn next(&mut self, context: &Context<'_>) -> Result<Option<(EvictionPosition, Digest)>, ApplyError> {
+    pub(crate) fn next(&mut self, context: &Context<'_>) -> Result<Option<(EvictionPosition, Digest)>, ApplyError> {
         let Self { region, goal, unread, all, left } = self;
         *left = left.saturating_sub(1);
         match *goal {
@@ -247,7 +247,7 @@ impl EvictionOrder {
 
     /// Whether the object would escape this eviction if it were assigned to `group` instead of its current group
     /// (tenant).
-    pub(super) fn would_keep(
+    pub(crate) fn would_keep(
         &self,
         context: &Context<'_>,
         group: GroupId,
@@ -266,7 +266,7 @@ impl EvictionOrder {
     }
 
     /// Whether this batch of the eviction has reached its limit of examined objects.
-    pub(super) fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         self.left == 0
     }
 }

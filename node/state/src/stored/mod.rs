@@ -1,6 +1,4 @@
-//! The objects in the store of each region: which are still needed, and which are evicted when the store is full.
+//! The objects in the store of each region: their state, and the order in which they are evicted.
 
-pub(crate) mod eviction_and_protection;
-mod eviction_order;
+pub(crate) mod eviction_order;
 pub(crate) mod objects;
-pub(crate) mod references;

@@ -91,7 +91,7 @@ pub(crate) fn retire_unless_live(
     retire(context, region, object, size)
 }
 
-pub(super) fn usage(context: &Context<'_>, region: &RegionId) -> Result<StoreUsage, ApplyError> {
+pub(crate) fn usage(context: &Context<'_>, region: &RegionId) -> Result<StoreUsage, ApplyError> {
     Ok(load(context.rows, Table::StoreUsage, &table::region_key(region))?.unwrap_or_default())
 }
 
@@ -104,7 +104,7 @@ fn change_usage(
     Ok(store(context.rows, Table::StoreUsage, &table::region_key(region), &usage)?)
 }
 
-pub(super) fn stored(
+pub(crate) fn stored(
     context: &Context<'_>,
     region: &RegionId,
     digest: &Digest,
@@ -113,7 +113,7 @@ pub(super) fn stored(
 }
 
 /// Removes the location of an object that is in use, and marks the object for deletion by a gateway.
-pub(super) fn retire_live(context: &mut Context<'_>, region: &RegionId, live: &BlobLocation) -> Result<(), ApplyError> {
+pub(crate) fn retire_live(context: &mut Context<'_>, region: &RegionId, live: &BlobLocation) -> Result<(), ApplyError> {
     let digest = &live.key.digest;
     let key = table::location_key(digest, region);
     context.rows.delete(Table::Locations, &key)?;
@@ -143,7 +143,7 @@ fn retire(context: &mut Context<'_>, region: &RegionId, object: ObjectKey, size:
 }
 
 /// Moves a stored object to another group (tenant), so that its size counts towards that group's share of the store.
-pub(super) fn change_group(
+pub(crate) fn change_group(
     context: &mut Context<'_>,
     region: &RegionId,
     digest: &Digest,
@@ -221,7 +221,7 @@ fn moved_to(object: StoredObject, last_used: Timestamp) -> StoredObject {
 }
 
 /// Marks an object as part of a protected image, which moves it behind all unprotected objects in the eviction order.
-pub(super) fn protect(
+pub(crate) fn protect(
     context: &mut Context<'_>,
     region: &RegionId,
     digest: &Digest,
@@ -235,7 +235,7 @@ pub(super) fn protect(
 
 /// Removes the eviction protection from at most `limit` objects, so that the next eviction checks them again. Returns
 /// their number.
-pub(super) fn forget_protected(
+pub(crate) fn forget_protected(
     context: &mut Context<'_>,
     region: &RegionId,
     limit: usize,
@@ -251,7 +251,7 @@ pub(super) fn forget_protected(
 
 /// Records that an object last used at `last_used` was evicted. `evicted_until` keeps the latest such time, so its age
 /// shows how long unused images survive in the store.
-pub(super) fn record_evicted(
+pub(crate) fn record_evicted(
     context: &mut Context<'_>,
     region: &RegionId,
     last_used: Timestamp,

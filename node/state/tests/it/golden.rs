@@ -9,7 +9,6 @@ use roadstead_proto::cache::lease::{AcquireRequest, Completion, FetchedContent, 
 use roadstead_proto::cache::object::{
     EvictObjects, EvictionPosition, GroupUsage, RetiredObject, SizedObject, StoreUsage, StoredObject,
 };
-use roadstead_proto::cache::tag_history::SeenDigest;
 use roadstead_proto::configuration::ConfigurationQuota;
 use roadstead_proto::configuration::cleanup_policy::{Cadence, CleanupPolicy, CleanupRun, CleanupSettings, KeepDays};
 use roadstead_proto::configuration::identity_provider::{
@@ -28,6 +27,7 @@ use roadstead_proto::epoch::{Epoch, FencingToken, Revision};
 use roadstead_proto::image::digest::{Algorithm, Digest, encode_hex};
 use roadstead_proto::image::media_type::MediaType;
 use roadstead_proto::image::name::Reference;
+use roadstead_proto::image::tag_history::SeenDigest;
 use roadstead_proto::metadata::command::{
     Command, CreateRegistry, CreateToken, Proposal, UpdateCleanupPolicy, UpdateRegistry,
 };

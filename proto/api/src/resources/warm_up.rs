@@ -1,5 +1,5 @@
 use roadstead_proto::configuration::registry as domain;
-use roadstead_proto::image::reference::{ImageReference, without_command};
+use roadstead_proto::image_reference::{ImageReference, without_command};
 use roadstead_proto::time::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use super::definition::Effect;
 use super::registry_rules::{Notice, RegistryRule, RegistryRules};
-use crate::cache::tag_history::{DigestTags, SeenDigest, TagHistory};
 use crate::image::digest::Digest;
 use crate::image::name::{RepositoryName, Tag};
 use crate::image::pattern::PatternInput;
+use crate::image::tag_history::{DigestTags, SeenDigest, TagHistory};
 use crate::limits;
 use crate::time::Timestamp;
 

@@ -1,6 +1,6 @@
 use super::*;
-use crate::cache::tag_history::DigestTag;
 use crate::day::Day;
+use crate::image::tag_history::DigestTag;
 
 const TODAY: Day = Day(20_818);
 const SHOP: &str = "job:shop/web/cart";

@@ -2,11 +2,11 @@
 
 use std::str::FromStr;
 
+use crate::configuration::team::team;
 use crate::image::name::{RepositoryName, Tag};
 use crate::image::namespace::Namespace;
 use crate::image::pattern::{Pattern, PatternError, PatternInput, Specificity};
 use crate::limits;
-use crate::records::statistics::team;
 
 /// The maximum number of image patterns that can be reserved for one upstream. Each is evaluated on every pull.
 const OWNED_IMAGES_MAX: usize = 50;

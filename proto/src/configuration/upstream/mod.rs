@@ -6,6 +6,6 @@ mod settings_and_tag_lifetimes;
 mod url;
 
 pub use self::account_identity::{CredentialId, Credentials, Rotation, SourceId};
-pub use self::password_source::{Auth, AuthMethod, NOT_RENEWED, ecr_region};
+pub use self::password_source::{Auth, AuthMethod, NOT_RENEWED, ecr_region, is_public_or_cloud};
 pub use self::settings_and_tag_lifetimes::{ApprovedSettings, OnError, OnNotFound, Upstream, UpstreamSettings};
 pub use self::url::{Base, Origin, UpstreamUrl, UpstreamUrlError};

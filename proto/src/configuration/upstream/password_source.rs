@@ -4,6 +4,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::account_identity::CredentialId;
 use super::url::UpstreamUrl;
+use crate::image::namespace::Namespace;
 pub use crate::pb::meta::v1::AuthMethod;
 
 /// The start of the error message if an upstream's password cannot be obtained from its cloud provider or its password
@@ -55,6 +56,12 @@ impl AuthMethod {
             _ => ecr_region(host).map(|_| Self::Aws),
         }
     }
+}
+
+/// Whether `host` belongs to a well-known public registry or to the registry of a cloud. Such a host cannot be the
+/// address of this Roadstead installation.
+pub fn is_public_or_cloud(host: &Namespace) -> bool {
+    host.is_public() || format!("https://{host}").parse().is_ok_and(|url| AuthMethod::of_cloud_at(&url).is_some())
 }
 
 /// The AWS region, if `host` is a private Amazon ECR registry. The check is strict, because customers control other

@@ -5,7 +5,7 @@ use super::Cause;
 use super::client_error_phrases::{NO_FAILURE, Symptom, has_any, symptoms_in};
 use super::names_in_line::{certain_images_in, failed_digests, images_in, request_ids_in};
 use crate::image::name::Reference;
-use crate::image::reference::ImageReference;
+use crate::image_reference::ImageReference;
 
 /// A marker at the end of a CI log's summary. It means that the outcome is unknown: the log shows neither a failed pull
 /// nor that all pulls completed.

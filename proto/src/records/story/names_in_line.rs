@@ -8,7 +8,7 @@
 use super::client_error_phrases::{has_any, symptoms_in};
 use crate::configuration::prefix::BY_NUMBER;
 use crate::image::digest::Digest;
-use crate::image::reference::{ImageReference, takes_value, with_reference};
+use crate::image_reference::{ImageReference, takes_value, with_reference};
 
 /// Longest request id that a gateway accepts from a client.
 pub const REQUEST_ID_MAX: usize = 64;

@@ -12,7 +12,7 @@ use super::{Cause, Story};
 use crate::configuration::registry::RegistryId;
 use crate::image::digest::Digest;
 use crate::image::name::Reference;
-use crate::image::reference::{ImageReference, without_command};
+use crate::image_reference::{ImageReference, without_command};
 
 /// Most search terms of each kind (request ids, images, digests). If a text has more, the last ones are kept.
 const TERMS_MAX: usize = 4;

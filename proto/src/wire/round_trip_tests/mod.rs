@@ -16,7 +16,6 @@ use crate::cache::object::{
     EvictObjects, EvictionPosition, GroupUsage, Retired, RetiredObject, StorageQuery, StorageView, StoreUsage,
     StoredObject,
 };
-use crate::cache::tag_history::{DigestTagsQuery, SeenDigest};
 use crate::configuration::cleanup_policy::{CleanupPolicy, CleanupRun};
 use crate::configuration::identity_provider::{ClaimRule, GitLabInstance, IdentityProvider};
 use crate::configuration::registry::{
@@ -30,9 +29,11 @@ use crate::configuration::{Configuration, ConfigurationQuota};
 use crate::epoch::{Epoch, FencingToken, Revision};
 use crate::image::digest::Digest;
 use crate::image::name::Reference;
+use crate::image::tag_history::SeenDigest;
 use crate::metadata::command::{Command, Proposal, PutToken};
 use crate::metadata::fleet::{Fleet, FleetMember, Registration};
 use crate::metadata::outcome::{Change, Changed, Outcome, WatchEvent};
+use crate::metadata::query::DigestTagsQuery;
 use crate::metadata::query::{
     Consistency, ContentView, EntryCounts, EntryPage, EntryQuery, Query, QueryResponse, TagView, TokenView,
     UpstreamContent,

@@ -3,7 +3,7 @@
 use roadstead_api::{CacheEntry, CacheEntryQuery, FullUpstream, v1, v4};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::UNKNOWN;
-use roadstead_proto::image::reference::{ImageReference, without_registry};
+use roadstead_proto::image_reference::{ImageReference, without_registry};
 use serde_json::json;
 
 use crate::error::ClientError;

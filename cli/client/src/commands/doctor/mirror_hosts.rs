@@ -8,7 +8,7 @@ use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::configuration::rule::ImagePattern;
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::image::namespace::Namespace;
-use roadstead_proto::image::reference::{ImageReference, without_registry};
+use roadstead_proto::image_reference::{ImageReference, without_registry};
 use roadstead_proto::limits;
 use roadstead_proto::text::shell_word;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use roadstead_api::{Deletion, Pulled, PulledQuery, RecordBody, RecordKind, Story, v1};
 use roadstead_proto::configuration::registry::{GroupId, RegistryId};
 use roadstead_proto::image::name::{Reference, RepositoryName};
-use roadstead_proto::image::reference::{ImageReference, with_reference};
+use roadstead_proto::image_reference::{ImageReference, with_reference};
 use roadstead_proto::limits;
 use roadstead_proto::records::story::search::{STORIES_FOUND_MAX, StoryQuery};
 use roadstead_proto::records::story::search_terms::SearchTerms;

@@ -6,7 +6,7 @@ use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::day::Day;
 use roadstead_proto::image::filter::ImageFilter;
-use roadstead_proto::image::reference::without_registry;
+use roadstead_proto::image_reference::without_registry;
 use roadstead_proto::time::Timestamp;
 
 use crate::call::ReportCall;

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use roadstead_access::authorization::Permit;
 use roadstead_proto::image::name::Reference;
 use roadstead_upstream::UpstreamClient;
+use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::requests::blob_ranges;
-use roadstead_upstream::requests::deadline::Deadline;
 use tokio::sync::Semaphore;
 
 use crate::fetch::blob_bytes::BlobSource;

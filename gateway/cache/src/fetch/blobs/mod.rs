@@ -35,8 +35,8 @@ use roadstead_base::telemetry::steps;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::error::UpstreamAnswer;
+use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::requests::blob_requests::{POSSIBLE_MANIFEST_MAX_BYTES, probe};
-use roadstead_upstream::requests::deadline::Deadline;
 
 /// If a request has joined a download and that fails, the request joins or starts another one. This is the maximum
 /// number of downloads per request.

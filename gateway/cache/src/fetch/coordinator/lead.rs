@@ -15,7 +15,7 @@ use roadstead_proto::{limits, trace};
 use roadstead_storage::blob::{BlobStore, PutBody};
 use roadstead_storage::disk_tier::DiskTier;
 use roadstead_storage::error::StorageError;
-use roadstead_storage::temp_file::TempFile;
+use roadstead_storage::local_files::temp_file::TempFile;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::error::UpstreamAnswer;
 use roadstead_upstream::parallel_ranges::ParallelRanges;

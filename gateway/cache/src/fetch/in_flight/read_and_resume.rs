@@ -11,10 +11,10 @@ use roadstead_proto::{limits, trace};
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::error::{UpstreamAnswer, UpstreamFault, transport_fault};
 use roadstead_upstream::parallel_ranges::ParallelRanges;
+use roadstead_upstream::protocol::deadline::Deadline;
+use roadstead_upstream::protocol::deadline::slow_proxy_wait::Preparation;
 use roadstead_upstream::requests::blob_ranges::BlobRanges;
 use roadstead_upstream::requests::blob_requests::{self, BlobBody};
-use roadstead_upstream::requests::deadline::Deadline;
-use roadstead_upstream::requests::deadline::slow_proxy_wait::Preparation;
 
 use super::Download;
 use super::retry_budget::RetryBudget;

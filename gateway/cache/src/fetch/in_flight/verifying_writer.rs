@@ -36,7 +36,7 @@ use roadstead_proto::image::digest::Verifier;
 use roadstead_proto::offload::offload;
 use roadstead_proto::trace;
 use roadstead_storage::disk_tier::{BlockTags, DiskTier};
-use roadstead_storage::temp_file::TempFile;
+use roadstead_storage::local_files::temp_file::TempFile;
 use tokio::task::JoinHandle;
 use tracing::warn;
 

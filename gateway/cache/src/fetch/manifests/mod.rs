@@ -33,8 +33,8 @@ use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::error::UpstreamAnswer;
 use roadstead_upstream::health::by_source::Circuit;
+use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::request_kind::Purpose;
-use roadstead_upstream::requests::deadline::Deadline;
 use roadstead_upstream::requests::list_requests;
 use roadstead_upstream::requests::manifest_requests::{self, FetchedManifest, ManifestHead};
 

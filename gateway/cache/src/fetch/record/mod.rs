@@ -25,7 +25,7 @@ use roadstead_proto::time::Monotonic;
 use roadstead_proto::{limits, trace};
 use roadstead_storage::blob::{BlobStore, PutBody};
 use roadstead_storage::error::{Rejection, StorageError};
-use roadstead_storage::temp_file::TempFile;
+use roadstead_storage::local_files::temp_file::TempFile;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

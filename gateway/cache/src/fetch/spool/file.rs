@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use roadstead_proto::configuration::registry::GroupId;
-use roadstead_storage::free_space::FreeSpaceFloor;
-use roadstead_storage::temp_file::TempFileReader;
+use roadstead_storage::local_files::free_space::FreeSpaceFloor;
+use roadstead_storage::local_files::temp_file::TempFileReader;
 
 /// A file that holds bytes of a download, each at its offset in the blob.
 pub trait SpoolFile: Debug + Send + Sync {

@@ -25,7 +25,7 @@ use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::limits;
 use roadstead_proto::offload::offload;
-use roadstead_storage::free_space::FreeSpaceFloor;
+use roadstead_storage::local_files::free_space::FreeSpaceFloor;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 

@@ -8,7 +8,7 @@ use roadstead_api::{
 };
 use roadstead_proto::configuration::rule::{ImageRules, RegistryRules};
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
-use roadstead_proto::image::reference::with_reference;
+use roadstead_proto::image_reference::with_reference;
 
 use super::forecast::{self, Reason};
 use super::history::History;

@@ -9,7 +9,7 @@ use axum::extract::Path;
 use http::StatusCode;
 use parking_lot::Mutex;
 use roadstead_api::{Image, ImageDetailsQuery, ImagePurgeFields, WarmUpFields, WarmedImage, v1};
-use roadstead_proto::image::reference::with_reference;
+use roadstead_proto::image_reference::with_reference;
 use tokio::sync::Semaphore;
 
 use super::split_reference;

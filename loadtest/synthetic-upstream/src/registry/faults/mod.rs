@@ -2,7 +2,6 @@
 
 pub(crate) mod connection;
 pub(crate) mod distort;
-pub(crate) mod expiry;
 pub(crate) mod fault;
 pub(crate) mod pace;
 pub(crate) mod plan;

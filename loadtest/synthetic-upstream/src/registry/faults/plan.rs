@@ -48,7 +48,7 @@ pub(crate) struct Plan {
     pub(crate) bandwidth: Option<u64>,
     pub(super) endless: bool,
     pub(crate) expire_redirects: Option<u64>,
-    pub(super) expire_tokens: Option<u64>,
+    pub(crate) expire_tokens: Option<u64>,
     pub(crate) wrong_length: Option<i64>,
     pub(super) wrong_range: Option<i64>,
     pub(super) wrong_digest: bool,

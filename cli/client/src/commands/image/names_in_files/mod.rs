@@ -11,7 +11,7 @@ mod yaml_tree;
 use std::path::Path;
 
 use roadstead_api::WARM_UP_TEXT_MAX;
-use roadstead_proto::image::reference::{ImageReference, without_command};
+use roadstead_proto::image_reference::{ImageReference, without_command};
 
 use self::mention::Mention;
 

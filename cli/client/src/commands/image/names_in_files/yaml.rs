@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::path::Path;
 
-use roadstead_proto::image::reference::{ImageReference, without_command};
+use roadstead_proto::image_reference::{ImageReference, without_command};
 
 use super::mention::{Mention, Variables, assignment, expand};
 use super::yaml_tree::Node;

@@ -4,11 +4,11 @@
 use roadstead_access::authorization::{Denial, Permit};
 use roadstead_api::{DecidingRule, Rule, RuleOutcome, TagDigest};
 use roadstead_base::telemetry::steps;
-use roadstead_proto::cache::tag_history::{DigestTags, SeenDigest};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::rule::{Effect, time_text};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, Tag};
+use roadstead_proto::image::tag_history::{DigestTags, SeenDigest};
 use roadstead_proto::records::story::Step;
 
 #[derive(Default)]

@@ -17,13 +17,13 @@ use roadstead_base::telemetry::steps;
 use roadstead_cache::resolve::PullForecast;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::cache::entry::{ContentAccess, Freshness, TagEntry};
-use roadstead_proto::cache::tag_history::SeenDigest;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName};
-use roadstead_proto::image::reference::ImageReference;
+use roadstead_proto::image::tag_history::SeenDigest;
+use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::metadata::query::{Consistency, ContentQuery, ContentView};
 use roadstead_proto::records::story::ANONYMOUS;
 

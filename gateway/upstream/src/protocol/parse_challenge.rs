@@ -39,7 +39,7 @@ impl Challenge {
     /// Behind a proxy or a redirect, the challenge may name the repository with a prefix, such as `mirror/app` for
     /// `app`. That name is then used. Unrelated repositories in the challenge are included only if `with_others` is
     /// set, because they may be placeholders, as at GHCR.
-    pub(super) fn scope_for(&self, repository: &str, with_others: bool) -> String {
+    pub(crate) fn scope_for(&self, repository: &str, with_others: bool) -> String {
         let asked = if let Self::Bearer { scope: Some(scope), .. } = self { scope.as_str() } else { "" };
         let named = asked.split_whitespace().filter_map(|scope| scope.strip_prefix("repository:")?.rsplit_once(':'));
         let is_prefixed = |name: &&str| name.strip_suffix(repository).is_some_and(|prefix| prefix.ends_with('/'));
@@ -66,11 +66,11 @@ pub(crate) struct SentChallenge {
     pub(crate) is_own: bool,
     /// Whether the registry sent no challenge for the repository, so that this one had to be fetched from `/v2/`. Such
     /// a registry hides its private repositories, and may answer a wrong password with "not found".
-    pub(super) is_hidden: bool,
+    pub(crate) is_hidden: bool,
     /// Whether the challenge was received for another repository of the upstream, and is reused for this one.
     pub(crate) is_borrowed: bool,
     /// The scopes to request from the token endpoint, separated by spaces.
-    pub(super) scope: String,
+    pub(crate) scope: String,
 }
 
 /// One challenge of a `WWW-Authenticate` header: its scheme and its parameters. The scheme and the parameter names are

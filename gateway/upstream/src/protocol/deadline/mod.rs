@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use url::Url;
 
 use crate::error::UpstreamFault;
-use crate::requests::concurrency_limits::QUEUE_TIMEOUT;
-use crate::requests::host_in_errors::host_of;
+use crate::protocol::concurrency_limits::QUEUE_TIMEOUT;
+use crate::protocol::host_in_errors::host_of;
 
 /// Added to the timeout of an outer operation, so that the requests inside it time out first. Without a margin, their
 /// timers and the outer one would expire at the same instant, and could fire in any order.
@@ -106,7 +106,7 @@ impl Deadline {
         self.later(TIMER_MARGIN)
     }
 
-    pub(super) fn later(&self, by: Duration) -> Self {
+    pub(crate) fn later(&self, by: Duration) -> Self {
         Self { until: self.until + by, ..self.clone() }
     }
 
@@ -118,7 +118,7 @@ impl Deadline {
     }
 
     /// The time that the upstream has taken so far.
-    pub(super) fn used(&self) -> Duration {
+    pub(crate) fn used(&self) -> Duration {
         self.allowed().saturating_sub(self.remaining())
     }
 

@@ -3,9 +3,8 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use crate::configuration::registry::UpstreamId;
 use crate::image::digest::Digest;
-use crate::image::name::{RepositoryName, Tag};
+use crate::image::name::Tag;
 use crate::limits;
 use crate::time::Timestamp;
 
@@ -28,21 +27,13 @@ pub struct SeenDigest {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TagHistory(Arc<[SeenDigest]>);
 
-/// Asks which tags have pointed to a manifest.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DigestTagsQuery {
-    pub upstreams: Vec<UpstreamId>,
-    pub repository: RepositoryName,
-    pub digest: Digest,
-}
-
-/// The response to a [`DigestTagsQuery`].
+/// The tags that have pointed to one manifest.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DigestTags {
     pub tags: Vec<DigestTag>,
 }
 
-/// A tag that has pointed to the queried manifest, either directly or through an image index.
+/// A tag that has pointed to a manifest, either directly or through an image index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DigestTag {
     /// The tag. `None` if the manifest belongs to an image index that has never had a tag. In that case,

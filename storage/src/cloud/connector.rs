@@ -1,9 +1,4 @@
-//! The file with the certificate authorities of an object store, and HTTP clients that are rebuilt when that file
-//! changes.
-
-use std::io;
-use std::path::PathBuf;
-use std::sync::Arc;
+//! HTTP clients for a bucket. They are rebuilt when the file with its certificate authorities changes.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -12,48 +7,9 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
 use parking_lot::Mutex;
-use roadstead_https::Certificates;
 
 use super::http::builder;
-
-/// A PEM file with certificates to trust in addition to those of the system. Clones share its content.
-#[derive(Debug, Clone)]
-pub struct CaFile {
-    path: PathBuf,
-    pem: Arc<Mutex<Bytes>>,
-}
-
-impl PartialEq for CaFile {
-    fn eq(&self, other: &Self) -> bool {
-        self.path == other.path
-    }
-}
-
-impl Eq for CaFile {}
-
-impl CaFile {
-    /// Reads the file. Its content is validated when a bucket is opened.
-    pub fn read(path: PathBuf) -> io::Result<Self> {
-        Ok(Self { pem: Arc::new(Mutex::new(std::fs::read(&path)?.into())), path })
-    }
-
-    /// The PEM content of the file, as it was last loaded.
-    pub fn pem(&self) -> Bytes {
-        self.pem.lock().clone()
-    }
-
-    /// Reads the file again, and returns whether it has changed. Later requests then use new connections. After an error,
-    /// the previous content stays in use.
-    pub fn reload(&self) -> io::Result<bool> {
-        let pem = Bytes::from(std::fs::read(&self.path)?);
-        if pem == self.pem() {
-            return Ok(false);
-        }
-        Certificates::from_pem(&pem).map_err(|error| io::Error::other(format!("{}: {error}", self.path.display())))?;
-        *self.pem.lock() = pem;
-        Ok(true)
-    }
-}
+use crate::local_files::ca_file::CaFile;
 
 fn trusting(pem: Option<&[u8]>, options: &ClientOptions) -> object_store::Result<HttpClient> {
     let failed = |source| object_store::Error::Generic { store: "HTTP", source };

@@ -279,7 +279,7 @@ mod tests {
         ] {
             assert_eq!(job_name(kind, &claims), name);
             assert_eq!(
-                crate::identity_providers::external_identity::job_account(name),
+                crate::authentication::identity_providers::external_identity::job_account(name),
                 name.split([' ']).next().unwrap(),
                 "{name}"
             );

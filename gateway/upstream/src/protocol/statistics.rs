@@ -16,8 +16,8 @@ use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::records::statistics::{Counts, HalfHour, Series, StatisticsRow, account_label};
 use tokio::time::Instant;
 
-use super::classify_response::is_head_inconclusive;
 use crate::error::{UpstreamAnswer, UpstreamFault};
+use crate::protocol::classify_response::is_head_inconclusive;
 use crate::request_kind::{Purpose, RequestKind};
 
 /// A running download is added to the usage statistics each time this many bytes have arrived. The statistics have one
@@ -56,7 +56,7 @@ impl RequestCounter {
 
     /// Counts a finished request, and wraps the body of a manifest or blob so that its bytes are counted as they are
     /// read. `waited` is the time until the response, without the time in this gateway's queues.
-    pub(super) fn answered(
+    pub(crate) fn answered(
         self,
         kind: RequestKind,
         answer: &mut Result<UpstreamAnswer<HttpResponse>, UpstreamFault>,
@@ -80,7 +80,7 @@ impl RequestCounter {
 
     /// Wraps the response body, so that its bytes and its download time are counted as it is read. `waited` is added to
     /// the download time.
-    pub(super) fn count_body(self, response: &mut HttpResponse, waited: Duration) {
+    pub(crate) fn count_body(self, response: &mut HttpResponse, waited: Duration) {
         let body = std::mem::replace(&mut response.body, futures::stream::empty().boxed());
         let counts = Counts { download_micros: micros(waited), ..Counts::default() };
         response.body = CountedBody { body, counter: self, counts, waiting_since: None }.boxed();

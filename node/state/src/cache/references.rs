@@ -6,9 +6,9 @@ use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::RepositoryName;
 
-use super::objects;
 use crate::cache::last_used;
 use crate::rows::{InvalidKey, Rows, RowsError};
+use crate::stored::objects;
 use crate::table::{self, Table};
 use crate::{ApplyError, Context, read};
 

@@ -11,7 +11,7 @@ const REQUESTS_OF_A_GROUP_MAX: usize = 256;
 const REQUESTS_OF_A_CLIENT_MAX: usize = 128;
 
 /// Longest time that an upstream request may be queued behind this gateway's concurrency limits.
-pub(super) const QUEUE_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const QUEUE_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) fn request_slots() -> SourceLimits {
     SourceLimits::new(REQUESTS_MAX, REQUESTS_OF_A_GROUP_MAX, REQUESTS_OF_A_CLIENT_MAX)

@@ -27,8 +27,8 @@ use super::jwks_cache::{KeyFreshness, KeySource, ProviderKeys};
 use super::key_algorithms::{KeyNotFound, KeySet};
 use super::request::ProviderError;
 use crate::authentication::error::AuthError;
+use crate::authentication::identity_providers::external_identity::ExternalIdentity;
 use crate::authentication::jwt::Subject;
-use crate::identity_providers::external_identity::ExternalIdentity;
 
 pub(super) struct IdTokens {
     keys: ProviderKeys,

@@ -11,7 +11,7 @@ const LISTING_QUERY_MAX: usize = 2048;
 ///
 /// # Errors
 /// If there is a next page whose address cannot be used. Treating the list as complete would hide the rest.
-pub(super) fn next(headers: &HeaderMap) -> Result<Option<String>, &'static str> {
+pub(crate) fn next(headers: &HeaderMap) -> Result<Option<String>, &'static str> {
     for value in headers.get_all(LINK) {
         let text = String::from_utf8_lossy(value.as_bytes());
         if let Some(target) = target_of_next(&text).or_else(|| only_target(&text)) {

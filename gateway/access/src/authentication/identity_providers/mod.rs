@@ -24,8 +24,8 @@ use roadstead_proto::limits;
 use roadstead_proto::time::Timestamp;
 
 use crate::authentication::error::AuthError;
+use crate::authentication::identity_providers::external_identity::ExternalIdentity;
 use crate::authentication::parse_authorization_header::CredentialKind;
-use crate::identity_providers::external_identity::ExternalIdentity;
 
 /// Verifies the tokens that identity providers and GitLab issue to CI jobs.
 pub struct IdentityProviders {

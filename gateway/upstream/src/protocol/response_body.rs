@@ -13,16 +13,16 @@ use roadstead_base::http_exchange::{ExchangeError, HttpResponse};
 use roadstead_base::limits::buffer_memory::Buffer;
 use roadstead_proto::clock::Clock;
 
-use super::headers::{content_length, header};
 use crate::error::{UpstreamAnswer, UpstreamFault, transport_fault};
 use crate::health::by_source::RequestGuard;
-use crate::requests::deadline::Deadline;
+use crate::protocol::deadline::Deadline;
+use crate::protocol::headers::{content_length, header};
 
 type Body = BoxStream<'static, Result<Bytes, ExchangeError>>;
 
 /// Wraps a response body, and tells the circuit breaker whether it arrived completely. A body that stalls counts as a
 /// failure of the upstream.
-pub(super) struct TrackedBody {
+pub(crate) struct TrackedBody {
     body: Body,
     guard: Option<RequestGuard>,
     deadline: Deadline,

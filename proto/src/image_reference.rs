@@ -6,10 +6,10 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::name::{Reference, RepositoryName, Tag};
-use super::namespace::Namespace;
 use crate::configuration::prefix::BY_NUMBER;
 use crate::configuration::registry::RegistryId;
+use crate::image::name::{Reference, RepositoryName, Tag};
+use crate::image::namespace::Namespace;
 
 /// The options that take no value, in `docker pull`, `docker run` and similar commands. The word after any other option
 /// is treated as its value, which may be a password.

@@ -11,14 +11,14 @@ use roadstead_proto::configuration::upstream::SourceId;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::limits;
 
-use super::bearer_token_and_realm_trust::Authorization;
-use super::parse_challenge::{Challenge, SentChallenge};
-use super::refused_password_backoff::UpstreamAccount;
+use crate::authentication::bearer_token_and_realm_trust::Authorization;
+use crate::authentication::refused_password_backoff::UpstreamAccount;
 use crate::client::{ChallengeKey, Hop, UpstreamClient};
 use crate::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
-use crate::requests::classify_response::{StatusResponse, is_refusal};
-use crate::requests::deadline::Deadline;
-use crate::requests::redirect_url::{RedirectChain, is_redirect};
+use crate::protocol::classify_response::{StatusResponse, is_refusal};
+use crate::protocol::deadline::Deadline;
+use crate::protocol::parse_challenge::{Challenge, SentChallenge};
+use crate::protocol::redirect_url::{RedirectChain, is_redirect};
 
 /// How long the challenge of a repository is remembered, unless answering it fails. This is longer than a cached tag
 /// normally stays fresh, so that revalidating the tag needs no extra round trip for a 401.

@@ -30,7 +30,7 @@ impl RedirectChain {
         Self { url, referred_by, redirects: 0 }
     }
 
-    pub(super) fn is_redirected(&self) -> bool {
+    pub(crate) fn is_redirected(&self) -> bool {
         self.redirects > 0
     }
 
@@ -92,7 +92,7 @@ pub(crate) fn as_written(text: &str) -> Option<Url> {
 }
 
 /// Replaces the query of a URL and keeps it as written.
-pub(super) fn with_query(mut url: Url, query: &str) -> Url {
+pub(crate) fn with_query(mut url: Url, query: &str) -> Url {
     url.set_query(Some(query));
     verbatim(url, &format!("?{query}"))
 }

@@ -17,12 +17,13 @@ use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
 use roadstead_proto::time::Timestamp;
 
-use super::eviction_order::{EvictionOrder, Goal};
-use super::{objects, references};
 use crate::cache::content_of_images::{self, RepositoryImages};
+use crate::cache::references;
 use crate::cache::{entries, last_used, remove_entries};
 use crate::configuration::{cleanup_policies, links};
 use crate::rows::load_all;
+use crate::stored::eviction_order::{EvictionOrder, Goal};
+use crate::stored::objects;
 use crate::table::{Table, id_key};
 use crate::{ApplyError, Context, read};
 

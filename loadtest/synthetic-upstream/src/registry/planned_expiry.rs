@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::plan::Plan;
+use crate::registry::faults::plan::Plan;
 use crate::registry::requests::token::IssuedTokens;
 
 /// An injected fault can expire all tokens or all redirect URLs in the middle of a response body. This holds the byte

@@ -20,11 +20,11 @@ use roadstead_proto::limits;
 use roadstead_proto::time::Timestamp;
 use serde_json::Value;
 
-use super::headers::header;
-use crate::authentication::parse_challenge::{self, Challenge};
 use crate::error::{UpstreamDenial, UpstreamFault, UpstreamMiss};
-use crate::requests::deadline::Deadline;
-use crate::requests::response_body::read_body;
+use crate::protocol::deadline::Deadline;
+use crate::protocol::headers::header;
+use crate::protocol::parse_challenge::{self, Challenge};
+use crate::protocol::response_body::read_body;
 
 /// Most bytes that are read of an error body.
 const UPSTREAM_ERROR_BODY_MAX_BYTES: u64 = 64 * 1024;
@@ -138,7 +138,7 @@ impl StatusResponse {
             && (!self.body.is_page || self.challenge.is_some())
     }
 
-    pub(super) fn is_page(&self) -> bool {
+    pub(crate) fn is_page(&self) -> bool {
         self.body.is_page
     }
 
@@ -192,12 +192,12 @@ fn repeats_credentials(message: &str, sent: &HeaderValue) -> bool {
 }
 
 /// Fails if the headers of a successful response are those of a web page instead of the content.
-pub(super) fn check_content(headers: &HeaderMap) -> Result<(), UpstreamFault> {
+pub(crate) fn check_content(headers: &HeaderMap) -> Result<(), UpstreamFault> {
     let is_html = header(headers, &CONTENT_TYPE).is_some_and(|text| text.starts_with("text/html"));
     if is_html && !headers.contains_key(DOCKER_CONTENT_DIGEST) { Err(web_page()) } else { Ok(()) }
 }
 
-pub(super) fn web_page() -> UpstreamFault {
+pub(crate) fn web_page() -> UpstreamFault {
     UpstreamFault::BadAnswer("a web page instead of the response of a registry".to_owned())
 }
 
@@ -215,7 +215,7 @@ fn is_policy_denial(status: StatusCode) -> bool {
 
 /// Whether this status from a redirect's target means only that the link is broken or expired, and says nothing about
 /// the content.
-pub(super) fn is_broken_link(status: StatusCode) -> bool {
+pub(crate) fn is_broken_link(status: StatusCode) -> bool {
     status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS && !is_policy_denial(status)
 }
 
@@ -256,7 +256,7 @@ impl ErrorBody {
 
 /// Whether a failed HEAD request is inconclusive. Some registries do not support HEAD, and the reason of a refusal is
 /// in the body, which HEAD does not have. The caller then sends a GET.
-pub(super) fn is_head_inconclusive(fault: &UpstreamFault) -> bool {
+pub(crate) fn is_head_inconclusive(fault: &UpstreamFault) -> bool {
     match fault {
         UpstreamFault::Status { status, .. } => {
             status.is_client_error() && *status != StatusCode::NOT_FOUND || *status == StatusCode::NOT_IMPLEMENTED

@@ -25,8 +25,8 @@ use url::Url;
 
 use super::request::{self, ProviderError, ProviderErrorKind, ProviderResponse};
 use crate::authentication::error::AuthError;
+use crate::authentication::identity_providers::external_identity::ExternalIdentity;
 use crate::authentication::jwt::Subject;
-use crate::identity_providers::external_identity::ExternalIdentity;
 
 /// After GitLab has confirmed a job, its token is accepted for this long without asking GitLab again. This saves
 /// requests, because Docker signs in for each image. A finished job can therefore still sign in for at most this long.

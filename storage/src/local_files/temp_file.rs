@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use roadstead_proto::cache::entry::ObjectKey;
 
 use crate::checksums::ChecksumBuilder;
-use crate::free_space::FreeSpaceFloor;
+use crate::local_files::free_space::FreeSpaceFloor;
 
 /// The block size for the in-memory checksums of a temporary file. A reader must read at least one whole block to
 /// verify it. At this size, the checksums take 1 MB of memory for each GB of content.
