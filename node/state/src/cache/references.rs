@@ -61,8 +61,8 @@ fn find_group(
     removed: UpstreamId,
 ) -> Result<(), ApplyError> {
     let Some(object) = objects::stored(context, region, digest)? else { return Ok(()) };
-    let removed = read::upstream(context.rows, removed)?;
-    if removed.map(|upstream| upstream.group) != Some(object.group) {
+    // A deleted upstream has no row any more. It may have belonged to the object's group, so the search goes on.
+    if read::upstream(context.rows, removed)?.is_some_and(|upstream| upstream.group != object.group) {
         return Ok(());
     }
     let mut other = None;

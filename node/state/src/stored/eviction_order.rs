@@ -219,7 +219,13 @@ impl EvictionOrder {
     ) -> Result<Self, ApplyError> {
         let policies: Vec<CleanupPolicy> = load_all(context.rows, Table::CleanupPolicies, &[])?;
         let limits = policies.iter().filter_map(|policy| Some((policy.group, policy.unused_since(now)?))).collect();
-        let all = vec![Queue::new(region, group, QueueKind::Unread), Queue::new(region, group, QueueKind::Regular)];
+        let mut all = Vec::new();
+        for (owner, _) in all_usage(context, region)? {
+            // A deleted group has no age limit any more, so every other group's cleanup examines its objects too.
+            if owner == group || context.rows.get(Table::Groups, &table::id_key(owner.0))?.is_none() {
+                all.extend([QueueKind::Unread, QueueKind::Regular].map(|kind| Queue::new(region, owner, kind)));
+            }
+        }
         let goal = Goal::Age { unused_since, limits };
         Ok(Self { region: region.clone(), goal, all, unread: Vec::new(), left: step })
     }

@@ -253,6 +253,34 @@ fn a_deleted_group_keeps_no_image() {
 }
 
 #[test]
+fn an_image_passes_to_its_other_users_when_the_upstream_that_first_had_it_is_deleted() {
+    let (mut world, upstream) = with_daily_cleanup();
+    let theirs = world.registry("2", "other");
+    let theirs = world.upstream(theirs, "b");
+    world.pull_image(theirs, "shared", b"manifest", b"layer");
+    world.pull_image(upstream, "shared", b"manifest", b"layer");
+    world.propose(Command::DeleteUpstream(theirs)).unwrap();
+    world.propose(Command::DropInvalidated).unwrap();
+    world.advance(3 * DAY);
+    assert_eq!(world.clean().0, 2);
+}
+
+#[test]
+fn an_image_that_passed_to_a_group_is_evicted_after_that_group_was_deleted() {
+    let (mut world, upstream) = with_daily_cleanup();
+    let (image, _) = world.pull_image(upstream, "a", b"manifest", b"layer");
+    let Ok(Outcome::GroupCreated(other)) = world.propose(Command::CreateGroup("other".parse().unwrap())) else {
+        panic!("expected a group");
+    };
+    world.touch(other, &image, 1);
+    world.advance(3 * DAY);
+    assert_eq!(world.clean().0, 0, "the other group has no limit");
+    world.propose(Command::DeleteGroup(other)).unwrap();
+    world.advance(DAY);
+    assert_eq!(world.clean().0, 2);
+}
+
+#[test]
 fn a_step_is_bounded_and_any_gateway_can_continue() {
     let (mut world, upstream) = with_daily_cleanup();
     for number in 0..1500_u64 {
