@@ -172,6 +172,9 @@ pub const BLOB_MEMORY_DEFAULT: u64 = 256 * 1024 * 1024;
 /// Timeout for TCP and TLS connects to an upstream or a bucket: longer than one lost SYN (3 s), shorter than client
 /// timeouts.
 pub const HTTP_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for a whole request with a small response: a range that is far ahead of a running download, a password from
+/// a cloud provider, or the time of the bucket.
+pub const SMALL_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a gateway waits for the response headers of an upstream if it has no cached copy to serve.
 pub const UPSTREAM_HEADER_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a pull waits for an upstream if a stale cached copy can be served instead. It is short, so that an

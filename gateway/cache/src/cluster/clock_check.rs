@@ -20,8 +20,6 @@ use crate::metrics::CacheMetrics;
 
 /// The minimum interval between two attempts to read the time from the bucket or the upstreams.
 const ASK_EVERY: Duration = Duration::from_mins(1);
-/// How long the bucket may take to tell its time.
-const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of upstreams that are asked for their time in one attempt to check the local clock.
 const ASKED_UPSTREAMS_MAX: usize = 3;
 
@@ -60,7 +58,9 @@ impl ClockCheck {
     /// Reads the object store's clock and records it as the reference for the local clock. Returns whether that
     /// succeeded.
     async fn ask_bucket(&self) -> bool {
-        let Ok(Ok(Some(time))) = tokio::time::timeout(STORE_TIMEOUT, self.store.time()).await else { return false };
+        let Ok(Ok(Some(time))) = tokio::time::timeout(limits::SMALL_REQUEST_TIMEOUT, self.store.time()).await else {
+            return false;
+        };
         self.clock.record(TimeSource::Bucket, "the bucket".to_owned(), time);
         true
     }

@@ -15,7 +15,7 @@ use crate::audit::RequestObserver;
 use crate::audit::record::PullRecord;
 use crate::metrics::RegistryMetrics;
 
-/// Adds the requests of clients to the statistics, to the list of recent pulls, and to the metrics of registries.
+/// Adds the requests of clients to the statistics and to the metrics of registries.
 pub struct ClientRequestCounter {
     lookups: OpenLookups,
     statistics: Arc<Statistics>,

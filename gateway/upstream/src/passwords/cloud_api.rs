@@ -15,11 +15,11 @@ use object_store::client::{self as library, HttpClient, HttpConnector, HttpError
 use roadstead_base::http_exchange::{HttpExchange, HttpRequest};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::limits;
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::object::hop_limit_advice;
 use serde_json::Value;
 
-const TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_MAX_BYTES: usize = 256 * 1024;
 const MESSAGE_MAX_CHARS: usize = 300;
 
@@ -96,7 +96,7 @@ impl CloudApi {
             body: body.as_bytes().cloned().filter(|_| head.method != http::Method::GET),
             method: head.method,
             headers: head.headers,
-            timeout: TIMEOUT,
+            timeout: limits::SMALL_REQUEST_TIMEOUT,
             bulk: false,
             referred_by: None,
             group: None,

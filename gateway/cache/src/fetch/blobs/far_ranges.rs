@@ -6,11 +6,11 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use roadstead_access::authorization::Permit;
 use roadstead_proto::image::name::Reference;
+use roadstead_proto::limits;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::requests::blob_ranges;
@@ -33,8 +33,6 @@ const PART_OF_THE_BLOB: u64 = 8;
 /// at least this many bytes, so that the limit also bounds the number of tiny requests.
 const REQUEST_BYTES: u64 = 64 * 1024;
 const MEMORY_BYTES: usize = 16 * 1024 * 1024;
-/// Time limit for fetching a range. It is short, because the client gets no response headers until then.
-const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct FarRanges {
     client: Arc<UpstreamClient>,
@@ -80,10 +78,10 @@ impl FarRanges {
             return None;
         }
         let share = Arc::clone(&self.memory).try_acquire_many_owned(length as u32).ok()?;
-        let deadline = Deadline::of_one(permit.requester(), TIMEOUT);
+        let deadline = Deadline::of_one(permit.requester(), limits::SMALL_REQUEST_TIMEOUT);
         let read = blob_ranges::read(&self.client, view, (permit.repository(), &digest), range, size, &deadline);
         let bytes = tokio::select! {
-            bytes = tokio::time::timeout(TIMEOUT, read) => bytes.ok()??.into(),
+            bytes = tokio::time::timeout(limits::SMALL_REQUEST_TIMEOUT, read) => bytes.ok()??.into(),
             () = download.until_received(|received| received >= range.end) => return None,
         };
         Some(Bytes::from_owner(UnreadBytes { bytes, _share: share }))
