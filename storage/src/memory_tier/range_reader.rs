@@ -150,8 +150,9 @@ impl RangeReader {
                 Bytes::from_owner(HeldBytes { bytes: files.read(&open, self.at..self.at + wanted)?, _share: share })
             }
             None => {
+                let piece = files.read(&open, self.at..self.at + wanted.min(PIECE_BYTES as u64))?;
                 metrics.record_lookup(Lookup::Squeezed);
-                files.read(&open, self.at..self.at + wanted.min(PIECE_BYTES as u64))?
+                piece
             }
         };
         if is_next_chunk {

@@ -17,7 +17,7 @@ const IDLE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Pool {
-    /// The oldest buffer comes first. Locked only to push or pop, never across an await or a read.
+    /// The oldest buffer comes first. Never locked across an await or a read.
     idle: Mutex<Vec<Vec<u8>>>,
 }
 
@@ -44,10 +44,9 @@ impl Pool {
 
     fn reuse(&self, len: usize) -> Vec<u8> {
         let mut idle = self.idle.lock();
-        match idle.iter().rposition(|buffer| buffer.capacity() == len) {
-            Some(index) => idle.remove(index),
-            None => Vec::with_capacity(len),
-        }
+        let found = idle.iter().rposition(|buffer| buffer.capacity() == len).map(|index| idle.remove(index));
+        drop(idle);
+        found.unwrap_or_else(|| Vec::with_capacity(len))
     }
 
     /// Converts a buffer to `Bytes` that return it to the pool when they are dropped. Only buffers of whole blocks
