@@ -55,8 +55,8 @@ pub(crate) fn evict(context: &mut Context<'_>, eviction: &EvictObjects) -> Resul
     Ok(Outcome::Evicted(evicted))
 }
 
-/// Evicts a group's objects once they exceed the age limit of its cleanup policy. Each command does a limited part of
-/// the work.
+/// Evicts the objects of a group, and of deleted groups, once they exceed the age limit of the group's cleanup policy.
+/// Each command does a limited part of the work.
 pub(crate) fn evict_unused(
     context: &mut Context<'_>,
     region: &RegionId,
@@ -214,17 +214,20 @@ impl<'a> Step<'a> {
             objects::protect(context, region, digest, object)?;
             return Ok(true);
         }
-        if let Some(group) = other_user(context, order, &object, &references)? {
+        let is_last_copy = read::locations(context.rows, digest)?.len() == 1;
+        let used = match order.goal {
+            // For the only copy of an image, an age limit counts the uses in all regions. A region can use an image
+            // without storing a copy: its clients may already have the layers, and only check the tag.
+            Goal::Age { .. } if is_last_copy => last_used::recorded_anywhere(context, &references)?,
+            _ => Timestamp(0),
+        };
+        let with_all_uses = StoredObject { last_used: object.last_used.max(used), ..object };
+        if let Some(group) = other_user(context, order, &with_all_uses, &references)? {
             self.has_moved = true;
             objects::change_group(context, region, digest, object, group)?;
             return Ok(true);
         }
-        let is_last_copy = read::locations(context.rows, digest)?.len() == 1;
-        // An age limit does not evict the only copy of an image if any region has used the image recently. A region can
-        // use an image without storing a copy: its clients may already have the layers, and only check the tag.
-        if is_last_copy
-            && let Goal::Age { unused_since, .. } = order.goal
-            && let used = last_used::recorded_anywhere(context, &references)?
+        if let Goal::Age { unused_since, .. } = order.goal
             && used >= unused_since
         {
             self.has_moved = true;

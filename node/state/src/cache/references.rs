@@ -39,7 +39,7 @@ pub(crate) fn remove(
     for (region, live) in read::locations(context.rows, digest)? {
         match &other {
             Some(other) if other.upstream == upstream => {}
-            Some(_) => find_group(context, &region, digest, upstream)?,
+            Some(_) => find_group(context, &region, digest)?,
             None => objects::retire_live(context, &region, &live)?,
         }
     }
@@ -52,19 +52,9 @@ pub(crate) fn remove(
     Ok(())
 }
 
-/// Charges a stored object to another group (tenant) that uses it, if its current group no longer does. This is called
-/// after the upstream `removed` has dropped its reference to the object.
-fn find_group(
-    context: &mut Context<'_>,
-    region: &RegionId,
-    digest: &Digest,
-    removed: UpstreamId,
-) -> Result<(), ApplyError> {
+/// Charges a stored object to another group (tenant) that uses it, if its current group no longer does.
+fn find_group(context: &mut Context<'_>, region: &RegionId, digest: &Digest) -> Result<(), ApplyError> {
     let Some(object) = objects::stored(context, region, digest)? else { return Ok(()) };
-    // A deleted upstream has no row any more. It may have belonged to the object's group, so the search goes on.
-    if read::upstream(context.rows, removed)?.is_some_and(|upstream| upstream.group != object.group) {
-        return Ok(());
-    }
     let mut other = None;
     for entry in of_digest(context.rows, digest, REFERENCES_EXAMINED)? {
         let groups = last_used::groups(context, &entry)?;

@@ -207,8 +207,8 @@ impl EvictionOrder {
         Ok(Self { region: region.clone(), goal, all, unread: queues(QueueKind::Unread).collect(), left: step })
     }
 
-    /// The eviction order for the age limit of a group. It yields at most `step` of the group's objects that were last
-    /// used before `unused_since`.
+    /// The eviction order for the age limit of a group. It yields at most `step` objects that were last used before
+    /// `unused_since`, and that belong to the group or to a deleted one.
     pub(crate) fn for_age(
         context: &Context<'_>,
         region: &RegionId,

@@ -281,6 +281,24 @@ fn an_image_that_passed_to_a_group_is_evicted_after_that_group_was_deleted() {
 }
 
 #[test]
+fn a_use_in_another_region_counts_for_the_limit_of_the_group_that_made_it() {
+    let (mut world, upstream) = with_daily_cleanup();
+    let (image, _) = world.pull_image(upstream, "a", b"manifest", b"layer");
+    world.registry("2", "other");
+    let other = GroupId(2);
+    let settings = CleanupSettings { keep: KeepDays::new(30).unwrap(), ..enabled() };
+    world.propose(Command::CreateCleanupPolicy { group: other, settings }).unwrap();
+    world.advance(30 * DAY);
+    let check = Touch { entry: image, group: other, downloads: 0, downloaded_at: world.now };
+    world.propose(Command::RecordUsage { region: "far".parse().unwrap(), touches: vec![check] }).unwrap();
+    world.advance(10 * DAY);
+    assert_eq!(world.clean(), (0, 0));
+    assert_eq!(world.run(&step(other, &[], world.now)), (0, 0));
+    world.advance(28 * DAY);
+    assert_eq!(world.run(&step(other, &[], world.now)).0, 2);
+}
+
+#[test]
 fn a_step_is_bounded_and_any_gateway_can_continue() {
     let (mut world, upstream) = with_daily_cleanup();
     for number in 0..1500_u64 {
