@@ -9,7 +9,7 @@ use std::sync::Arc;
 use roadstead_base::telemetry::Telemetry;
 use roadstead_gateway::{Components, Gateway};
 use roadstead_node::Node;
-use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::clock::SystemClock;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::RegionId;
 use roadstead_proto::metadata::MetaStore;
@@ -25,9 +25,11 @@ use crate::startup::banner::Banner;
 use crate::startup::certificate_reload::Certificates;
 use crate::startup::error::ServerError;
 use crate::startup::http_clients::HttpClients;
-use crate::startup::initial_configuration::{Configured, configure, put_admin_token};
+use crate::startup::initial_configuration::{Configured, configure};
 use crate::startup::listen::Listeners;
-use crate::startup::restore::{RestoreError, Source, Wanted};
+use crate::startup::replace_admin_token::put_admin_token;
+use crate::startup::restore::Wanted;
+use crate::startup::restore::restore_if_new;
 use crate::startup::{blob_stores, gateway_config, process_metrics};
 
 /// The validated settings and the HTTP clients from which `roadstead serve` is started.
@@ -113,28 +115,6 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
     let gateway = gateway.with_web_interface(|backend| WebInterface::with_link(backend, link));
     banner.warnings.extend(restore_warning.into_iter().chain(gateway.check_owner().await));
     Ok(Started { node, gateway, banner, directory })
-}
-
-/// Restores the metadata from a backup, unless the data directory already has metadata. Returns a message for the
-/// operator that says which of the two happened.
-async fn restore_if_new(
-    wanted: Wanted,
-    settings: &Settings,
-    directory: &Directory,
-    node: &roadstead_node::Config,
-) -> Result<Option<String>, RestoreError> {
-    if !roadstead_node::is_unused(&node.data_dir).map_err(RestoreError::Directory)? {
-        let path = node.data_dir.display();
-        return Ok(Some(format!(
-            "--restore has no effect, because {path} has metadata: remove the flag, or move that folder away to restore"
-        )));
-    }
-    let key = settings.secret_key.as_ref();
-    let source = Source::new(settings.storage.bucket.clone(), directory.blobs(), key, directory.secret_key())?;
-    let (snapshot, backup) = source.download(wanted, directory.path()).await?;
-    roadstead_node::restore(&node.data_dir, &snapshot, node.node_id, &node.address, SystemClock.now())?;
-    tracing::info!(%backup, "restored a backup of the metadata");
-    Ok(Some(format!("the backup {backup} is restored; the admin token named here replaces the one in that backup")))
 }
 
 /// Stores the initial group, registry and upstreams if the server is new. Then reads or generates the admin token, and

@@ -13,7 +13,7 @@ use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::text::shell_word;
 
-use super::first_start::first_registry;
+use super::initial_upstreams::first_registry;
 use crate::directory::{AdminTokenSource, Directory};
 use crate::settings::anonymous_pull::anonymous_pull_at;
 use crate::settings::{ADMIN_TOKEN_VARIABLE, Settings};

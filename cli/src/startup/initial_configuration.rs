@@ -1,4 +1,4 @@
-//! Stores the initial configuration and the admin token in the metadata, at the start of `serve` or `gateway`.
+//! Stores the initial configuration in the metadata, at the start of `serve` or `gateway`.
 
 use roadstead_api::embedded_secrets::any_part;
 use roadstead_base::secrets::encryption::{Keyring, SealError};
@@ -6,16 +6,14 @@ use roadstead_cli_common::text_forms::ProtectedImages;
 use roadstead_proto::cache::object::DEFAULT_GROUP;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::secret::Secret;
-use roadstead_proto::configuration::token::TokenHash;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::{MetaError, MetaStore};
 
-use super::first_start;
+use super::initial_upstreams;
+use crate::settings::Settings;
 use crate::settings::upstreams::InitialUpstream;
-use crate::settings::{RANDOM_TOKEN, Settings, is_random_token};
 
 /// The groups, registries and upstreams in the metadata after start-up, and any warnings from setting them up.
 #[derive(Debug)]
@@ -58,12 +56,12 @@ pub(crate) async fn configure(
     if let Some(upstream) = settings.upstreams.iter().find(reveals) {
         return Err(ConfigureError::OwnSecret(upstream.settings.name.clone()));
     }
-    match first_start::first_registry(stored) {
+    match initial_upstreams::first_registry(stored) {
         None => {
-            meta.propose(Command::Bootstrap(first_start::bootstrap(settings, keyring)?)).await?;
+            meta.propose(Command::Bootstrap(initial_upstreams::bootstrap(settings, keyring)?)).await?;
         }
         Some((_, upstreams)) if settings.has_configured_upstreams => {
-            warnings.extend(first_start::difference(&settings.upstreams, &upstreams, keyring));
+            warnings.extend(initial_upstreams::difference(&settings.upstreams, &upstreams, keyring));
         }
         Some(_) => {}
     }
@@ -87,35 +85,4 @@ pub(crate) fn settings_without_effect(settings: &Settings, configuration: &Confi
         format!("protected_images has `{images}`, which protects nothing: no upstream belongs to this group, or has this name in the group `{DEFAULT_GROUP}`")
     });
     mirror.into_iter().chain(unowned).collect()
-}
-
-/// Stores the admin token of this process. This permanently revokes the previous admin token, and all credentials that
-/// were issued with it. If the new token is refused, the previous one stays valid, and a warning is returned.
-pub(crate) async fn put_admin_token(meta: &dyn MetaStore, token: &Secret) -> Result<Option<String>, ConfigureError> {
-    if !is_random_token(token) {
-        let warning =
-            format!("the admin token of this process could be guessed, and is not accepted: set it to {RANDOM_TOKEN}");
-        tracing::warn!("{warning}");
-        return Ok(Some(warning));
-    }
-    let reason = match meta.propose(Command::SetAdminToken(TokenHash::of(token.expose()))).await {
-        Ok(_) => return Ok(None),
-        Err(MetaError::Refused(Refusal::FormerAdminToken)) => "was replaced or revoked, and is not accepted",
-        Err(MetaError::Refused(Refusal::TokenTaken)) => {
-            "is the value of another token, and does not become the admin token"
-        }
-        Err(MetaError::Refused(Refusal::NoGroup(_))) => return Err(ConfigureError::NoGroup),
-        Err(error) => return Err(error.into()),
-    };
-    let warning = format!(
-        "the admin token of this process {reason}: set the current admin token in its place, or a new random one, which \
-         then replaces the current one"
-    );
-    tracing::warn!("{warning}");
-    Ok(Some(warning))
-}
-
-/// Whether the metadata holds an admin token that differs from `token`.
-pub(crate) fn has_other_admin_token(configuration: &Configuration, token: &Secret) -> bool {
-    configuration.admin_token().is_some_and(|stored| stored.hash != TokenHash::of(token.expose()))
 }

@@ -1,4 +1,4 @@
-//! Downloads a backup of the metadata, for `serve --restore` and `cluster restore`.
+//! Downloads a backup of the metadata for `cluster restore`, and restores one for `serve --restore`.
 
 use std::fs::File;
 use std::io;
@@ -16,8 +16,11 @@ use roadstead_storage::open::{OpenError, open_backups};
 use roadstead_upkeep::backups::{self, BackupError};
 
 use super::blob_stores::checksum_keys;
+use crate::directory::Directory;
 use crate::directory::{SecretKeyError, secret_key};
 use crate::settings::SECRET_KEY_VARIABLE;
+use crate::settings::Settings;
+use roadstead_proto::metadata::MetaStore;
 
 /// Which metadata backup to restore: the newest, or the one with a given name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,4 +130,26 @@ impl Source {
         }
         Ok((file, name))
     }
+}
+
+/// Restores the metadata from a backup, unless the data directory already has metadata. Returns a message for the
+/// operator that says which of the two happened.
+pub(crate) async fn restore_if_new(
+    wanted: Wanted,
+    settings: &Settings,
+    directory: &Directory,
+    node: &roadstead_node::Config,
+) -> Result<Option<String>, RestoreError> {
+    if !roadstead_node::is_unused(&node.data_dir).map_err(RestoreError::Directory)? {
+        let path = node.data_dir.display();
+        return Ok(Some(format!(
+            "--restore has no effect, because {path} has metadata: remove the flag, or move that folder away to restore"
+        )));
+    }
+    let key = settings.secret_key.as_ref();
+    let source = Source::new(settings.storage.bucket.clone(), directory.blobs(), key, directory.secret_key())?;
+    let (snapshot, backup) = source.download(wanted, directory.path()).await?;
+    roadstead_node::restore(&node.data_dir, &snapshot, node.node_id, &node.address, SystemClock.now())?;
+    tracing::info!(%backup, "restored a backup of the metadata");
+    Ok(Some(format!("the backup {backup} is restored; the admin token named here replaces the one in that backup")))
 }

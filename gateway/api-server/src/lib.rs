@@ -35,7 +35,7 @@ use roadstead_api::endpoints::Operation;
 use roadstead_base::http_server::{IncomingRequest, RequestHandler};
 
 use self::router::Route;
-pub use self::v4::upstreams::has_own_secret;
+pub use crate::v4::own_secrets::has_own_secret;
 
 fn routes() -> Vec<Route> {
     [v4::routes(), v1::routes()].concat()

@@ -5,13 +5,13 @@
 
 pub mod cluster;
 pub mod cooldown_downloads;
+pub mod digests_of_replaced_images;
 pub mod fetch;
 pub mod listing;
 pub mod metadata_cache;
 pub mod metrics;
 pub mod pins_and_cooldowns;
 pub mod record_use_of_shared_layers;
-pub mod replacements;
 pub mod resolve;
 pub mod stored_objects;
 pub mod warm_up;

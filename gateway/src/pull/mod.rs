@@ -47,6 +47,7 @@ use roadstead_base::config::Redirects;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::http_server::IncomingRequest;
 use roadstead_cache::cooldown_downloads::HeldImages;
+use roadstead_cache::digests_of_replaced_images;
 use roadstead_cache::fetch::blobs::Blobs;
 use roadstead_cache::fetch::error::FetchError;
 use roadstead_cache::fetch::prefetch::Prefetcher;
@@ -54,7 +55,6 @@ use roadstead_cache::listing::Lister;
 use roadstead_cache::metadata_cache::MetadataCache;
 use roadstead_cache::pins_and_cooldowns::PinsAndCooldowns;
 use roadstead_cache::record_use_of_shared_layers::SharedContent;
-use roadstead_cache::replacements;
 use roadstead_cache::resolve::Resolver;
 use roadstead_records::audit::queue::AuditLog;
 use roadstead_records::audit::refused_sign_ins::RefusedSignIns;
@@ -272,8 +272,10 @@ impl Puller {
         head: &Parts,
     ) -> Option<Result<PullResponse, PullError>> {
         let Operation::Manifest(reference) = &pull.operation else { return None };
-        let replacement =
-            pull.operation.digest().and_then(|digest| replacements::in_memory(&self.metadata, permit, &digest));
+        let replacement = pull
+            .operation
+            .digest()
+            .and_then(|digest| digests_of_replaced_images::in_memory(&self.metadata, permit, &digest));
         if let Some(replacement) = replacement {
             let result = self.manifests().respond_from_memory(&replacement, reference, head)?;
             *permit = replacement;
@@ -329,8 +331,14 @@ impl Puller {
         };
         let permits = (permit.clone(), others);
         let result;
-        (*permit, result) =
-            Box::pin(replacements::in_order(&self.metadata, permits, &digest, attempt, PullError::fetch_error)).await;
+        (*permit, result) = Box::pin(digests_of_replaced_images::in_order(
+            &self.metadata,
+            permits,
+            &digest,
+            attempt,
+            PullError::fetch_error,
+        ))
+        .await;
         result
     }
 

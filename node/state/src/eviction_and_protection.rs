@@ -22,7 +22,7 @@ use crate::cache::references;
 use crate::cache::{entries, last_used, remove_entries};
 use crate::configuration::{cleanup_policies, links};
 use crate::rows::load_all;
-use crate::stored::eviction_order::{EvictionOrder, Goal};
+use crate::stored::eviction_order_and_group_shares::{EvictionOrder, Goal};
 use crate::stored::objects;
 use crate::table::{Table, id_key};
 use crate::{ApplyError, Context, read};

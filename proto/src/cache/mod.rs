@@ -3,3 +3,4 @@
 pub mod entry;
 pub mod lease;
 pub mod object;
+pub mod recheck_interval;

@@ -7,14 +7,12 @@ use url::Url;
 
 use super::registry::{ClaimRuleId, GroupId, IdentityProviderId};
 use super::token::Role;
+use crate::configuration::gitlab_project_rules::ProjectRules;
 use crate::epoch::Revision;
 use crate::image::pattern::{Pattern, Specificity};
 use crate::limits;
 use crate::text::DisplayName;
 use crate::time::Timestamp;
-
-/// The maximum number of rules that map GitLab projects to a group and role. Each is evaluated when a CI job signs in.
-const PROJECT_RULES_MAX: usize = 1000;
 
 /// An http or https URL without credentials and fragment. The text is kept as written, because issuers are compared
 /// byte for byte.
@@ -183,47 +181,6 @@ pub struct ClaimRule {
     pub updated_at: Timestamp,
 }
 
-/// Maps projects of the GitLab instance to a group and role.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct ProjectRule {
-    /// Project paths, such as `platform/**`.
-    pub project: Pattern,
-    /// The group of the projects' jobs.
-    pub group: GroupId,
-    /// The role of the jobs in the group.
-    pub role: Role,
-}
-
-/// The rules that map GitLab projects to a group and role, at most [`PROJECT_RULES_MAX`].
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-pub struct ProjectRules(Vec<ProjectRule>);
-
-/// There are more than [`PROJECT_RULES_MAX`] rules.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("are more than {}", PROJECT_RULES_MAX)]
-pub struct ProjectRulesError;
-
-impl ProjectRules {
-    /// Checks the number of rules.
-    ///
-    /// # Errors
-    /// If there are too many.
-    pub fn new(rules: Vec<ProjectRule>) -> Result<Self, ProjectRulesError> {
-        if rules.len() > PROJECT_RULES_MAX { Err(ProjectRulesError) } else { Ok(Self(rules)) }
-    }
-
-    /// The rules, in the given order.
-    pub fn as_slice(&self) -> &[ProjectRule] {
-        &self.0
-    }
-
-    /// The rule for a project: the narrowest one that matches, or the first of equally narrow ones.
-    pub fn of(&self, project: &str) -> Option<&ProjectRule> {
-        let matching = self.0.iter().rev().filter(|rule| rule.project.matches(project));
-        matching.max_by_key(|rule| rule.project.specificity())
-    }
-}
-
 /// The GitLab instance whose job tokens are accepted. Its address is always the configured one, never taken from a
 /// token.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -295,27 +252,5 @@ mod tests {
             }
         }
         assert_eq!(specificity(&["a/*", "b"]), specificity(&["b", "a/*"]), "the order of the claims has no effect");
-    }
-
-    #[test]
-    fn the_narrowest_rule_applies_to_a_project() {
-        let rule = |project: &str, group| ProjectRule {
-            project: project.parse().unwrap(),
-            group: GroupId(group),
-            role: Role::Reader,
-        };
-        let rules = ["platform/**", "platform/*", "platform/ci", "platform/ci"];
-        let rules = ProjectRules::new((1..).zip(rules).map(|(group, text)| rule(text, group)).collect()).unwrap();
-        for (project, group) in [
-            ("platform/ci", Some(3)),
-            ("platform/web", Some(2)),
-            ("platform/a/b", Some(1)),
-            ("platform", None),
-            ("other/ci", None),
-        ] {
-            assert_eq!(rules.of(project).map(|rule| rule.group.0), group, "{project}");
-        }
-        let many = vec![rule("a", 1); PROJECT_RULES_MAX + 1];
-        assert_eq!(ProjectRules::new(many), Err(ProjectRulesError));
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod cleanup_policy;
 pub mod counterpart;
+pub mod gitlab_project_rules;
 pub mod identity_provider;
 pub mod label;
 pub mod prefix;

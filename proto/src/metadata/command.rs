@@ -5,7 +5,8 @@ use crate::cache::lease::{AccessByHead, AcquireRequest, Completion, LeaseKey, Se
 use crate::cache::object::{EvictObjects, ProtectedImages, SizedObject};
 use crate::configuration::ConfigurationQuota;
 use crate::configuration::cleanup_policy::{Cadence, CleanupSettings, KeepDays};
-use crate::configuration::identity_provider::{ClaimRuleSettings, ProjectRules, ProviderSettings, WebUrl};
+use crate::configuration::gitlab_project_rules::ProjectRules;
+use crate::configuration::identity_provider::{ClaimRuleSettings, ProviderSettings, WebUrl};
 use crate::configuration::prefix::Prefix;
 use crate::configuration::registry::{
     ClaimRuleId, GroupId, GroupPath, GroupRef, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId,

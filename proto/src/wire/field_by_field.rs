@@ -2,15 +2,15 @@
 
 use super::codec::{DecodeError, Record};
 use super::field_types::WireField;
-use crate::cache::entry::{Absence, CachedEntry, ContentAccess, Descriptor, EntryRef, Route, TagEntry, Touch, Usage};
+use crate::cache::entry::{CachedEntry, ContentAccess, Descriptor, EntryRef, Route, TagEntry, Touch, Usage};
 use crate::cache::lease::Holder;
 use crate::cache::object::{
     EvictObjects, ObjectsPage, ObjectsQuery, RetiredObject, StorageQuery, StorageView, StoreUsage, StoredObject,
 };
+use crate::cache::recheck_interval::Absence;
 use crate::configuration::cleanup_policy::{CleanupPolicy, CleanupRun};
-use crate::configuration::identity_provider::{
-    Claim, ClaimRule, ClaimRuleSettings, GitLabInstance, IdentityProvider, ProjectRule,
-};
+use crate::configuration::gitlab_project_rules::ProjectRule;
+use crate::configuration::identity_provider::{Claim, ClaimRule, ClaimRuleSettings, GitLabInstance, IdentityProvider};
 use crate::configuration::registry::{Group, Link, PrefixClaim, Registry};
 use crate::configuration::rule::Rule;
 use crate::configuration::secret::SealedSecret;

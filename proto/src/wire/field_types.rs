@@ -11,8 +11,9 @@ use crate::cache::lease::{GatewayId, LeaseKey, SessionId};
 use crate::cache::object::{EvictionPosition, ProtectedImages, StoreUsage, StoredObject};
 use crate::configuration::cleanup_policy::{Cadence, CleanupSettings, KeepDays};
 use crate::configuration::counterpart::CounterpartExceptions;
+use crate::configuration::gitlab_project_rules::ProjectRules;
 use crate::configuration::identity_provider::{
-    ClaimRuleSettings, Claims, Jwks, ProjectRules, ProviderKind, ProviderSettings, WebUrl,
+    ClaimRuleSettings, Claims, Jwks, ProviderKind, ProviderSettings, WebUrl,
 };
 use crate::configuration::prefix::Prefix;
 use crate::configuration::registry::{

@@ -9,6 +9,7 @@
 //! reaches this gateway.
 
 pub mod challenge;
+pub mod credential_kind;
 pub mod error;
 pub mod first_signing_key;
 pub mod identity_providers;
@@ -22,10 +23,11 @@ use roadstead_api::PrincipalLine;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use credential_kind::CredentialKind;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue};
 use jwt::{Admission, Subject, VerifiedJwt};
-use parse_authorization_header::{CredentialKind, Presented};
+use parse_authorization_header::Presented;
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::clock::Clock;

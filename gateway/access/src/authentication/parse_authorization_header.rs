@@ -12,29 +12,6 @@ pub enum Presented {
     Bearer(Secret),
 }
 
-/// The kind of a password or token, by its prefix.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CredentialKind {
-    /// An access token that Roadstead stores. Any value without a known prefix counts as this kind, because a token's
-    /// value can be chosen by hand.
-    Token,
-    GitLabJob,
-    /// A JSON Web Token: a Roadstead JWT, or an ID token of a provider.
-    Jwt,
-}
-
-impl CredentialKind {
-    pub fn of(text: &str) -> Self {
-        if text.starts_with("glcbt-") {
-            Self::GitLabJob
-        } else if text.starts_with("eyJ") {
-            Self::Jwt
-        } else {
-            Self::Token
-        }
-    }
-}
-
 impl Presented {
     /// Parses a value of `Authorization`. Returns `None` unless it holds Basic or Bearer credentials.
     pub fn parse(value: &str) -> Option<Self> {
@@ -63,20 +40,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-
-    #[test]
-    fn the_prefix_determines_the_kind() {
-        for (text, kind) in [
-            ("rst_abc", CredentialKind::Token),
-            ("chosen by hand", CredentialKind::Token),
-            ("glcbt-64_x", CredentialKind::GitLabJob),
-            ("glcbt-eyJhbGciOiJ", CredentialKind::GitLabJob),
-            ("eyJhbGciOiJ", CredentialKind::Jwt),
-            ("", CredentialKind::Token),
-        ] {
-            assert_eq!(CredentialKind::of(text), kind, "{text}");
-        }
-    }
 
     #[test]
     fn other_schemes_and_malformed_credentials_are_rejected() {

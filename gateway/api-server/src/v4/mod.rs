@@ -5,6 +5,7 @@ mod cleanup_policies;
 mod connection_test;
 mod keep_or_drop_credentials;
 mod links;
+pub(crate) mod own_secrets;
 pub(crate) mod registries;
 pub(crate) mod upstreams;
 

@@ -2,13 +2,10 @@
 
 use roadstead_api::{
     self as api, ConnectionFields, UpstreamFields, UpstreamOfRegistry, UpstreamPosition, UpstreamQuery, UpstreamSpec,
-    UpstreamWithRegistries, embedded_secrets, v4,
+    UpstreamWithRegistries, v4,
 };
-use roadstead_base::secrets::encryption::Keyring;
-use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::secret::Secret;
-use roadstead_proto::configuration::token::{Role, TokenHash};
+use roadstead_proto::configuration::token::Role;
 use roadstead_proto::configuration::upstream::{ApprovedSettings, Upstream, UpstreamSettings, UpstreamUrl};
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
@@ -22,6 +19,7 @@ use crate::call::{Call, ChangeOptions, SettingsCall};
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
+use crate::v4::own_secrets::has_own_secret;
 
 /// Maximum number of attempts for a change that conflicts with concurrent changes. Each conflict means that another
 /// change succeeded, so the limit is reached only if this many changes of one object overlap.
@@ -92,18 +90,6 @@ pub(crate) async fn new_settings(call: &SettingsCall, spec: UpstreamSpec) -> Res
     api::check_auth(None, &settings, call.caller.role)?;
     permitted(call, &settings.url).await?;
     Ok(settings)
-}
-
-/// An upstream's password is refused if it contains one of this server's own secrets, but only secrets of at least this
-/// length are checked. A shorter secret could occur in a password by chance, and the refusals would help an attacker to
-/// guess it.
-const OWN_SECRET_MIN: usize = 16;
-
-/// Whether a password contains a token of this server, its secret key, or one of its `other` secrets.
-pub fn has_own_secret(password: &str, snapshot: &Snapshot, keyring: &Keyring, other: &[Secret]) -> bool {
-    let is_own = |text: &str| snapshot.tokens.presented(&TokenHash::of(text)).is_some() || keyring.has_key(text);
-    let mut other = other.iter().map(Secret::expose).filter(|own| own.len() >= OWN_SECRET_MIN);
-    embedded_secrets::any_part(password, is_own) || other.any(|own| embedded_secrets::has_secret(password, own))
 }
 
 /// Reads the upstream credentials from an API request. A password is refused if it contains a token or key of this

@@ -3,7 +3,7 @@
 //! The time after which a connection is idle is `CONNECTION_IDLE` in `roadstead_proto::limits`.
 
 mod connection;
-mod idle_connections;
+mod idle_and_stalled_connections;
 mod request;
 pub mod request_body;
 mod tls_and_proxy_protocol;
@@ -17,7 +17,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use connection::{ClientConnection, CloseMode};
 use futures::future::BoxFuture;
-use idle_connections::OpenConnections;
+use idle_and_stalled_connections::OpenConnections;
 use roadstead_proto::limits;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, MissedTickBehavior};

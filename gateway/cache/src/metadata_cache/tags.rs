@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use roadstead_proto::cache::entry::{Absence, TagEntry};
+use roadstead_proto::cache::entry::TagEntry;
+use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::configuration::registry::{Registry, RegistryId};
 use roadstead_proto::epoch::{Epoch, Revision};
 use roadstead_proto::time::Timestamp;

@@ -15,6 +15,7 @@ mod result;
 mod tag;
 mod tag_request;
 mod upstream_lookup;
+mod wait_with_stale_copy;
 
 use std::sync::Arc;
 
@@ -37,6 +38,7 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::query::Consistency;
 use tokio_util::task::TaskTracker;
 
+use self::wait_with_stale_copy::StaleWait;
 use crate::fetch::manifests::{Manifest, Manifests};
 use crate::metrics::CacheMetrics;
 pub use official_images::{CauseOf, OfficialImages};
@@ -94,8 +96,7 @@ impl Resolver {
             refresh_ahead,
             higher_upstreams,
             running_reads: SingleFlight::default(),
-            stale_timeout: timeouts.stale,
-            slow_lookups,
+            stale_wait: StaleWait { timeout: timeouts.stale, slow_lookups },
             tasks,
         };
         Self { official, tags, digests: Arc::new(digests) }
@@ -134,7 +135,8 @@ impl Resolver {
     /// stored only if the manifest is cached. A slow lookup continues in the background.
     pub async fn cache_subject(&self, permit: &Permit, subject: &Digest) {
         drop(
-            tokio::time::timeout(self.tags.stale_timeout, self.digests.resolve(permit, subject, Purpose::Probe)).await,
+            tokio::time::timeout(self.tags.stale_wait.timeout, self.digests.resolve(permit, subject, Purpose::Probe))
+                .await,
         );
     }
 

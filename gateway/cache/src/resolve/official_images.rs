@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_access::authorization::Permit;
-use roadstead_proto::cache::entry::{Absence, Route, TagKey};
+use roadstead_proto::cache::entry::{Route, TagKey};
+use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::metadata::query::Consistency;

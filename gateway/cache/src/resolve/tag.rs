@@ -5,21 +5,17 @@
 //! timeout, so that the answer of a slow upstream is still recorded.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use roadstead_access::authorization::Permit;
 use roadstead_base::headers::cache_status::CacheStatus;
-use roadstead_base::memory::ttl_cache::Remembered;
 use roadstead_base::single_flight::SingleFlight;
 use roadstead_base::telemetry::steps;
-use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::cache::entry::{Freshness, Route, TagEntry, TagKey};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::time::Timestamp;
-use roadstead_proto::{limits, trace};
-use roadstead_upstream::error::UpstreamFault;
+use roadstead_proto::trace;
 use tokio_util::task::TaskTracker;
 
 use super::freshness::{CachedCopies, CachedCopy, FreshEntry, TagState, absence, shown_age};
@@ -27,6 +23,7 @@ use super::recheck_earlier_upstreams::HigherUpstreams;
 use super::refresh_ahead::RefreshAhead;
 use super::result::{LookupKey, ResolveResult, Resolved};
 use super::upstream_lookup::UpstreamLookups;
+use super::wait_with_stale_copy::StaleWait;
 use crate::fetch::error::FetchError;
 use crate::fetch::manifests::Manifest;
 use crate::metrics::CacheMetrics;
@@ -50,11 +47,7 @@ pub(super) struct TagResolver {
     pub(super) refresh_ahead: Arc<RefreshAhead>,
     pub(super) higher_upstreams: Arc<HigherUpstreams>,
     pub(super) running_reads: SingleFlight<LookupKey, Arc<TagState>>,
-    /// How long a request that holds a stale copy waits for an upstream.
-    pub(super) stale_timeout: Duration,
-    /// Tags whose upstream lookup recently took longer than `stale_timeout`. Requests for such a tag get the stale copy
-    /// at once.
-    pub(super) slow_lookups: Remembered<LookupKey, ()>,
+    pub(super) stale_wait: StaleWait,
     pub(super) tasks: TaskTracker,
 }
 
@@ -122,7 +115,7 @@ impl TagResolver {
         trace::step(if state.copy.is_some() { steps::unconfirmed } else { steps::not_cached });
         let stale = async {
             let view = state.copy.as_ref().map(|copy| &copy.view).or_else(|| state.lacks_signature())?;
-            let reason = self.waited_enough(permit, key, view).await;
+            let reason = self.stale_wait.elapsed(&self.copies.client, permit, key, view).await;
             trace::step(steps::not_confirmed_in_time);
             // The cached copy is looked up again, because another gateway may have replaced it during the wait.
             match self.copies.fallback_copy(permit, &state).await {
@@ -168,25 +161,6 @@ impl TagResolver {
                 return;
             }
         }
-    }
-
-    /// Completes when a request with a stale copy should stop waiting for the upstream lookup. Returns the reason for
-    /// `Cache-Status`.
-    async fn waited_enough(&self, permit: &Permit, key: LookupKey, view: &UpstreamView) -> &'static str {
-        if self.slow_lookups.get(&key).is_none() {
-            tokio::time::sleep(self.stale_timeout).await;
-            // If requests to the upstream are queued inside this gateway, the delay may not be the upstream's fault.
-            // The request then waits for one more `stale_timeout`.
-            let has_queue = || self.copies.client.has_queue(permit.group(), view);
-            if has_queue() {
-                tokio::time::sleep(self.stale_timeout).await;
-            }
-            if has_queue() {
-                return UpstreamFault::QueueFull.reason();
-            }
-            self.slow_lookups.insert(key, (), limits::FAULT_TTL);
-        }
-        UpstreamFault::timeout(self.stale_timeout).reason()
     }
 
     /// Predicts how a pull of the tag would be answered. It takes the steps of a pull, and stops before the first

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use roadstead_access::authorization::Permit;
 use roadstead_base::single_flight::SingleFlight;
-use roadstead_proto::cache::entry::Absence;
+use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::time::Timestamp;

@@ -12,8 +12,8 @@ use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use super::hedged_reads::call_member;
 use super::members::Members;
+use super::nearest_node_and_hedging::call_member;
 use super::when_to_try_another_node::{CallFailure, SideEffects};
 
 /// Calls the leader. `send` calls one member, with a timeout.

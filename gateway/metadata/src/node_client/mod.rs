@@ -14,9 +14,9 @@
 //! - **No call outlives its deadline.** A node that hangs delays only a few calls, because the client remembers it.
 
 mod backup_stream;
-mod hedged_reads;
 mod leader;
 mod members;
+mod nearest_node_and_hedging;
 mod probe;
 mod watch;
 mod when_to_try_another_node;
@@ -158,11 +158,16 @@ impl MetaStore for GrpcMeta {
             Consistency::Local => {
                 let deadline = Instant::now() + limits::META_LOCAL_TIMEOUT;
                 let min_timeout = if must_be_current { META_CONFIGURATION_ATTEMPT } else { Duration::ZERO };
-                match hedged_reads::call(&self.members, deadline, min_timeout, send(self.highest_revision.revision()))
-                    .await
+                match nearest_node_and_hedging::call(
+                    &self.members,
+                    deadline,
+                    min_timeout,
+                    send(self.highest_revision.revision()),
+                )
+                .await
                 {
                     Err(error) if error.all_are_behind && !must_be_current => {
-                        hedged_reads::call(&self.members, deadline, min_timeout, send(Revision(0))).await?
+                        nearest_node_and_hedging::call(&self.members, deadline, min_timeout, send(Revision(0))).await?
                     }
                     answer => answer?,
                 }
@@ -234,7 +239,7 @@ impl Leases for GrpcMeta {
             let request = bounded(message, remaining + limits::META_LOCAL_TIMEOUT, None);
             async move { leases_client(channel).await_release(request).await }
         };
-        let answer = hedged_reads::wait(&self.members, until + limits::META_LOCAL_TIMEOUT, send).await?;
+        let answer = nearest_node_and_hedging::wait(&self.members, until + limits::META_LOCAL_TIMEOUT, send).await?;
         Ok(answer.into_inner().released)
     }
 }

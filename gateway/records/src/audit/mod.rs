@@ -13,13 +13,13 @@
 
 pub mod audited_requests;
 pub mod body;
+mod delete_oldest_days;
 mod files;
 pub mod queue;
 pub mod read;
 pub mod record;
 pub mod refused_sign_ins;
 mod repeated_events;
-mod retention;
 pub mod segment;
 mod space_limit;
 mod spool;
@@ -27,7 +27,7 @@ mod tail;
 mod upload;
 mod writer;
 
-pub use retention::{AuditRetention, StoredDays};
+pub use delete_oldest_days::{AuditRetention, StoredDays};
 pub use space_limit::{AUDIT_MAX_BYTES, AuditSpace};
 pub use writer::{AuditStorage, AuditTasks, RequestObserver, open};
 

@@ -7,8 +7,9 @@ use base64::engine::general_purpose::STANDARD;
 use reqwest::{Method, Response};
 use ring::hmac;
 use roadstead_proto::clock::Clock as _;
+use roadstead_proto::configuration::gitlab_project_rules::{ProjectRule, ProjectRules};
 use roadstead_proto::configuration::identity_provider::{
-    Claim, ClaimRuleSettings, Claims, Jwks, ProjectRule, ProjectRules, ProviderKind, ProviderSettings,
+    Claim, ClaimRuleSettings, Claims, Jwks, ProviderKind, ProviderSettings,
 };
 use roadstead_proto::configuration::registry::{ClaimRuleId, GroupId, IdentityProviderId};
 use roadstead_proto::configuration::token::Role;

@@ -1,9 +1,10 @@
 //! Records completed downloads and the use of cache entries (tags, manifests and blobs) in the metadata.
 
 use roadstead_proto::cache::entry::{
-    Absence, BlobLocation, ContentAccess, ContentKind, EntryRef, Route, TagEntry, TagKey, Touch, Usage,
+    BlobLocation, ContentAccess, ContentKind, EntryRef, Route, TagEntry, TagKey, Touch, Usage,
 };
 use roadstead_proto::cache::lease::{AccessByHead, Completion, FetchedContent, LeaseKey, TagVerdict};
+use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::epoch::Revision;

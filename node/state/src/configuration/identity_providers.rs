@@ -1,7 +1,8 @@
 //! Identity providers, claim rules and the GitLab instance.
 
+use roadstead_proto::configuration::gitlab_project_rules::ProjectRules;
 use roadstead_proto::configuration::identity_provider::{
-    ClaimRule, ClaimRuleSettings, GitLabInstance, IdentityProvider, ProjectRules, ProviderSettings, WebUrl,
+    ClaimRule, ClaimRuleSettings, GitLabInstance, IdentityProvider, ProviderSettings, WebUrl,
 };
 use roadstead_proto::configuration::registry::{ClaimRuleId, IdentityProviderId};
 use roadstead_proto::metadata::outcome::Outcome;

@@ -1,8 +1,9 @@
 //! Tokens, signing keys, identity providers and cleanup policies are stored and returned completely.
 
 use roadstead_proto::configuration::cleanup_policy::{Cadence, CleanupSettings};
+use roadstead_proto::configuration::gitlab_project_rules::{ProjectRule, ProjectRules};
 use roadstead_proto::configuration::identity_provider::{
-    Claim, ClaimRuleSettings, Claims, Jwks, ProjectRule, ProjectRules, ProviderKind, ProviderSettings,
+    Claim, ClaimRuleSettings, Claims, Jwks, ProviderKind, ProviderSettings,
 };
 use roadstead_proto::configuration::registry::{
     ClaimRuleId, GroupId, IdentityProviderId, RegionId, SigningKeyId, TokenId,

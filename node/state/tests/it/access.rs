@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use roadstead_proto::configuration::gitlab_project_rules::{ProjectRule, ProjectRules};
 use roadstead_proto::configuration::identity_provider::{
-    Claim, ClaimRuleSettings, Claims, Jwks, ProjectRule, ProjectRules, ProviderKind, ProviderSettings,
+    Claim, ClaimRuleSettings, Claims, Jwks, ProviderKind, ProviderSettings,
 };
 use roadstead_proto::configuration::registry::{ClaimRuleId, GroupId, IdentityProviderId, SigningKeyId, TokenId};
 use roadstead_proto::configuration::token::{Role, Token, TokenHash, TokenUse};

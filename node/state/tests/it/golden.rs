@@ -3,17 +3,18 @@
 //! `UPDATE_GOLDEN=1` writes the files in `tests/golden` instead of comparing them.
 
 use roadstead_proto::cache::entry::{
-    Absence, BlobLocation, ContentAccess, ContentKind, EntryRef, ObjectKey, Route, TagEntry, TagKey,
+    BlobLocation, ContentAccess, ContentKind, EntryRef, ObjectKey, Route, TagEntry, TagKey,
 };
 use roadstead_proto::cache::lease::{AcquireRequest, Completion, FetchedContent, LeaseKey, SessionId};
 use roadstead_proto::cache::object::{
     EvictObjects, EvictionPosition, GroupUsage, RetiredObject, SizedObject, StoreUsage, StoredObject,
 };
+use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::configuration::ConfigurationQuota;
 use roadstead_proto::configuration::cleanup_policy::{Cadence, CleanupPolicy, CleanupRun, CleanupSettings, KeepDays};
+use roadstead_proto::configuration::gitlab_project_rules::{ProjectRule, ProjectRules};
 use roadstead_proto::configuration::identity_provider::{
-    Claim, ClaimRule, ClaimRuleSettings, Claims, GitLabInstance, IdentityProvider, Jwks, ProjectRule, ProjectRules,
-    ProviderKind, ProviderSettings,
+    Claim, ClaimRule, ClaimRuleSettings, Claims, GitLabInstance, IdentityProvider, Jwks, ProviderKind, ProviderSettings,
 };
 use roadstead_proto::configuration::registry::{
     ClaimRuleId, GroupId, GroupRef, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId, UpstreamId,

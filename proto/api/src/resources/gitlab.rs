@@ -1,3 +1,4 @@
+use roadstead_proto::configuration::gitlab_project_rules;
 use roadstead_proto::configuration::identity_provider as domain;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::limits;
@@ -56,15 +57,19 @@ impl GitLabSpec {
     pub fn parsed<E: From<FieldError>>(
         &self,
         find_group: impl Fn(&GroupName) -> Result<GroupId, E>,
-    ) -> Result<(domain::WebUrl, domain::ProjectRules), E> {
+    ) -> Result<(domain::WebUrl, gitlab_project_rules::ProjectRules), E> {
         let url = self.url.parse().map_err(invalid("url"))?;
         let parse = |(number, rule): (usize, &ProjectRule)| {
             let refused = |error| invalid("rules")(format!("rule {number}: project {error}"));
             let project = rule.project.parse().map_err(refused)?;
-            Ok(domain::ProjectRule { project, group: find_group(&rule.group_id)?, role: rule.role.into() })
+            Ok(gitlab_project_rules::ProjectRule {
+                project,
+                group: find_group(&rule.group_id)?,
+                role: rule.role.into(),
+            })
         };
         let rules = (1..).zip(&self.rules).map(parse).collect::<Result<_, E>>()?;
-        Ok((url, domain::ProjectRules::new(rules).map_err(invalid("rules"))?))
+        Ok((url, gitlab_project_rules::ProjectRules::new(rules).map_err(invalid("rules"))?))
     }
 }
 
@@ -81,7 +86,7 @@ impl Spec for GitLabSpec {
 
 impl From<&domain::GitLabInstance> for GitLab {
     fn from(instance: &domain::GitLabInstance) -> Self {
-        let rule = |rule: &domain::ProjectRule| ProjectRule {
+        let rule = |rule: &gitlab_project_rules::ProjectRule| ProjectRule {
             project: rule.project.to_string(),
             group_id: GroupName::Id(rule.group.0),
             role: rule.role.into(),

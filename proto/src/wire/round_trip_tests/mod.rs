@@ -10,12 +10,13 @@ use proptest::prelude::*;
 
 use self::strategies::*;
 use super::*;
-use crate::cache::entry::{Absence, BlobLocation, ContentAccess, Descriptor, EntryRef, Route, TagEntry, TagKey, Usage};
+use crate::cache::entry::{BlobLocation, ContentAccess, Descriptor, EntryRef, Route, TagEntry, TagKey, Usage};
 use crate::cache::lease::{GatewayId, LeaseKey, SessionId};
 use crate::cache::object::{
     EvictObjects, EvictionPosition, GroupUsage, Retired, RetiredObject, StorageQuery, StorageView, StoreUsage,
     StoredObject,
 };
+use crate::cache::recheck_interval::Absence;
 use crate::configuration::cleanup_policy::{CleanupPolicy, CleanupRun};
 use crate::configuration::identity_provider::{ClaimRule, GitLabInstance, IdentityProvider};
 use crate::configuration::registry::{

@@ -16,8 +16,9 @@ use crate::cache::lease::{
 use crate::cache::object::{EvictObjects, Evicted, SizedObject};
 use crate::configuration::cleanup_policy::{Cadence, CleanupSettings, KeepDays};
 use crate::configuration::counterpart::CounterpartExceptions;
+use crate::configuration::gitlab_project_rules::{ProjectRule, ProjectRules};
 use crate::configuration::identity_provider::{
-    Claim, ClaimRuleSettings, Claims, Jwks, ProjectRule, ProjectRules, ProviderKind, ProviderSettings, WebUrl,
+    Claim, ClaimRuleSettings, Claims, Jwks, ProviderKind, ProviderSettings, WebUrl,
 };
 use crate::configuration::registry::{
     ClaimRuleId, GroupId, GroupRef, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId,

@@ -23,9 +23,9 @@ use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::limits;
 use roadstead_proto::time::Timestamp;
 
+use crate::authentication::credential_kind::CredentialKind;
 use crate::authentication::error::AuthError;
 use crate::authentication::identity_providers::external_identity::ExternalIdentity;
-use crate::authentication::parse_authorization_header::CredentialKind;
 
 /// Verifies the tokens that identity providers and GitLab issue to CI jobs.
 pub struct IdentityProviders {

@@ -5,7 +5,7 @@
 //! confirmed that it has the blob.
 
 mod far_ranges;
-mod reader;
+mod read_and_repair;
 mod upstream_order;
 
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use roadstead_proto::trace;
 use tracing::{debug, warn};
 
 pub use self::far_ranges::FarRanges;
-pub use self::reader::BlobReader;
+pub use self::read_and_repair::BlobReader;
 use self::upstream_order::BlobCandidates;
 use super::blob_bytes::BlobSource;
 use super::blob_target::BlobTarget;

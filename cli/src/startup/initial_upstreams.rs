@@ -102,5 +102,5 @@ fn described(settings: &UpstreamSettings) -> String {
 }
 
 #[cfg(test)]
-#[path = "first_start_tests.rs"]
+#[path = "initial_upstreams_tests.rs"]
 mod tests;
