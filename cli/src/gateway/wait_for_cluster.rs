@@ -12,9 +12,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::directory::SecretKey;
 use crate::settings::Settings;
+use crate::startup::configure_or_warn::{ConfigureError, Configured, configure, settings_without_effect};
 use crate::startup::error::ServerError;
-use crate::startup::initial_configuration::{ConfigureError, Configured, configure, settings_without_effect};
-use crate::startup::initial_upstreams;
+use crate::startup::initial_registry_and_upstreams;
 use crate::startup::replace_admin_token::{has_other_admin_token, put_admin_token};
 
 /// How often a warning is logged while the gateway waits for a metadata node to answer.
@@ -93,7 +93,7 @@ async fn without_quorum(
 ) -> Result<Configured, ServerError> {
     let local = meta.configuration(Consistency::Local).await;
     let Ok(configuration) = local else { return Err(ConfigureError::from(error).into()) };
-    if initial_upstreams::first_registry(&configuration).is_none() {
+    if initial_registry_and_upstreams::first_registry(&configuration).is_none() {
         return Err(ConfigureError::from(error).into());
     }
     credentials.key.prove(&configuration)?;

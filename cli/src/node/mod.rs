@@ -2,7 +2,7 @@
 
 mod banner;
 mod help;
-mod probes;
+mod readiness_and_liveness;
 mod settings;
 
 use std::io::{self, Write as _};
@@ -25,7 +25,7 @@ use crate::startup::listen;
 use crate::startup::process;
 use crate::startup::process_metrics;
 pub(crate) use help::{AFTER_LONG_HELP, LONG_ABOUT};
-use probes::Probes;
+use readiness_and_liveness::Probes;
 pub(crate) use settings::{NodeOptions, Settings, SettingsError};
 
 /// Reads and validates the settings. Writes nothing.

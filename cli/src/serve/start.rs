@@ -23,9 +23,9 @@ use crate::directory::{AdminToken, Directory, SecretKey, admin_token, secret_key
 use crate::settings::Settings;
 use crate::startup::banner::Banner;
 use crate::startup::certificate_reload::Certificates;
+use crate::startup::configure_or_warn::{Configured, configure};
 use crate::startup::error::ServerError;
 use crate::startup::http_clients::HttpClients;
-use crate::startup::initial_configuration::{Configured, configure};
 use crate::startup::listen::Listeners;
 use crate::startup::replace_admin_token::put_admin_token;
 use crate::startup::restore::Wanted;

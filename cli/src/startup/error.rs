@@ -7,7 +7,7 @@ use roadstead_base::telemetry::TelemetryError;
 use roadstead_base::telemetry::trace_export::TraceExportError;
 
 use super::blob_stores::BlobsError;
-use super::initial_configuration::ConfigureError;
+use super::configure_or_warn::ConfigureError;
 use super::listen::ListenError;
 use super::restore::RestoreError;
 use crate::directory::{AdminTokenError, DirectoryError, SecretKeyError};

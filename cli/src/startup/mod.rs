@@ -3,12 +3,12 @@
 pub(crate) mod banner;
 pub(crate) mod blob_stores;
 pub(crate) mod certificate_reload;
+pub(crate) mod configure_or_warn;
 mod default_blob_memory;
 pub(crate) mod error;
 pub(crate) mod gateway_config;
 pub(crate) mod http_clients;
-pub(crate) mod initial_configuration;
-pub(crate) mod initial_upstreams;
+pub(crate) mod initial_registry_and_upstreams;
 pub(crate) mod listen;
 pub(crate) mod probes;
 pub(crate) mod process;

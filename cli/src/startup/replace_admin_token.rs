@@ -1,6 +1,6 @@
 //! Stores the admin token of a starting process, in place of the one that the metadata has.
 
-use super::initial_configuration::ConfigureError;
+use super::configure_or_warn::ConfigureError;
 use crate::settings::{RANDOM_TOKEN, is_random_token};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::secret::Secret;

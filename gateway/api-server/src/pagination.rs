@@ -1,7 +1,7 @@
 //! Pagination of lists, with the parameters and headers of GitLab's API.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
-use roadstead_api::endpoints::PageFields;
+use roadstead_api::endpoints_and_roles::PageFields;
 use roadstead_proto::limits;
 
 /// The default number of entries per page, as in GitLab's API.

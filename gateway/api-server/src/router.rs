@@ -17,7 +17,7 @@ use http::{Extensions, HeaderValue, Request, Uri};
 use roadstead_access::authentication::AuthenticatedPrincipal;
 use roadstead_access::authentication::error::AuthError;
 use roadstead_access::authentication::tokens_without_nodes::is_disconnected_too_long;
-use roadstead_api::endpoints::{Endpoint, Operation, PageFields, Parameter};
+use roadstead_api::endpoints_and_roles::{Endpoint, Operation, PageFields, Parameter};
 use roadstead_base::http_server::{Authentication, Authorized, IncomingRequest, request_body};
 use roadstead_base::limits::buffer_memory::{Buffer, BufferOwner};
 use roadstead_proto::configuration::token::Role;

@@ -3,6 +3,7 @@
 //!
 //! A fresh, warm pull stays within the process: it sends no request to the metadata, the object store or an upstream.
 
+pub mod apply_pins_and_cooldowns;
 pub mod cluster;
 pub mod cooldown_downloads;
 pub mod digests_of_replaced_images;
@@ -10,7 +11,6 @@ pub mod fetch;
 pub mod listing;
 pub mod metadata_cache;
 pub mod metrics;
-pub mod pins_and_cooldowns;
 pub mod record_use_of_shared_layers;
 pub mod resolve;
 pub mod stored_objects;

@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use roadstead_api::endpoints::Endpoint;
+use roadstead_api::endpoints_and_roles::Endpoint;
 use roadstead_api::{GroupName, GroupQuery, Role, Token, TokenSpec, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::{named, seconds};

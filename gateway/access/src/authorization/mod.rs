@@ -4,10 +4,10 @@
 //! Everything that reads content or calls upstreams takes a [`Permit`], and only [`decide`] creates one. So a missing
 //! check does not compile. Which rule takes precedence is decided in [`rule`](roadstead_proto::configuration::rule).
 
-mod allowed_upstreams;
 mod denial;
 mod permit;
 mod recheck_during_download;
+mod upstreams_that_own_or_allow;
 
 use std::sync::Arc;
 

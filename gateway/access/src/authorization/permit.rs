@@ -13,8 +13,8 @@ use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::records::story::Step;
 
-use super::allowed_upstreams;
 use super::denial::Denial;
+use super::upstreams_that_own_or_allow;
 
 /// Permission to pull one repository of one virtual registry.
 #[derive(Debug, Clone)]
@@ -63,10 +63,11 @@ impl Permit {
         revision: Revision,
     ) -> Option<Self> {
         let registry = whole.for_host(namespace)?;
-        let other_owner = allowed_upstreams::other_owner(registry, &repository).cloned();
-        let substitute =
-            namespace.and_then(|namespace| allowed_upstreams::substitute(whole, namespace, registry, &repository));
-        let (registry, denial) = allowed_upstreams::apply(substitute.as_ref().unwrap_or(registry), &repository, tag);
+        let other_owner = upstreams_that_own_or_allow::other_owner(registry, &repository).cloned();
+        let substitute = namespace
+            .and_then(|namespace| upstreams_that_own_or_allow::substitute(whole, namespace, registry, &repository));
+        let (registry, denial) =
+            upstreams_that_own_or_allow::apply(substitute.as_ref().unwrap_or(registry), &repository, tag);
         let may_be_official = whole.registry.official_images && namespace.is_none() && repository.has_one_segment();
         Some(Self {
             registry,
@@ -229,7 +230,7 @@ impl Permit {
         let repository = self.repository.official()?;
         let namespace = whole.limiting(Some(&Namespace::docker_hub())).cloned();
         let (registry, denial) =
-            allowed_upstreams::official(whole, namespace.as_ref(), [&self.repository, &repository], tag)?;
+            upstreams_that_own_or_allow::official(whole, namespace.as_ref(), [&self.repository, &repository], tag)?;
         let denial = denial.map(Arc::new);
         let rules = self.rules.clone().with_name(&repository);
         let permit = Self { registry, repository, namespace, denial, rules, ..self.clone() };

@@ -1,5 +1,5 @@
 //! Parses what the OCI specifications define: manifests, the paths of pulls, and the `ns` parameter of mirrors.
 
 pub mod manifest;
-pub mod mirror_namespace;
 pub mod pull_path;
+pub mod upstream_for_host;

@@ -21,8 +21,8 @@ use tracing::warn;
 use super::result::{LookupKey, ResolveResult, Resolved, joined_result};
 use crate::fetch::error::FetchError;
 use crate::fetch::manifests::{Manifests, entry_of};
-use crate::fetch::next_upstream::{NamedBy, ask_in_order};
 use crate::fetch::record::Supersedes;
+use crate::fetch::when_to_try_next_upstream::{NamedBy, ask_in_order};
 use crate::metadata_cache::{AccessibleContent, DigestLookup, MetadataCache, RequestKey};
 
 /// Why a manifest is looked up.

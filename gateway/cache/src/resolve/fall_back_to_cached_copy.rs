@@ -4,11 +4,11 @@ use roadstead_proto::metadata::query::Consistency;
 use roadstead_upstream::error::UpstreamAnswer;
 use tracing::warn;
 
-use super::freshness::CachedCopy;
+use super::fresh_stale_or_expired::CachedCopy;
 use super::result::Resolved;
 use super::tag_request::{TagRequest, TagResult};
 use crate::fetch::error::FetchError;
-use crate::fetch::next_upstream::unless_fetched_before;
+use crate::fetch::when_to_try_next_upstream::unless_fetched_before;
 
 /// If an upstream fails or no longer has a tag, answers with the stale copy from that same upstream, as long as the
 /// copy may be served. Asking the next upstream instead could return another image of the same name.

@@ -2,12 +2,12 @@
 //!
 //! Tags are cached by upstream, not by registry, because the same name may refer to different images at each upstream.
 //! Every pull selects the cached copy by the upstreams that it is authorised to use, so changing their order or rules
-//! loses no copy. [`pins_and_cooldowns`](crate::pins_and_cooldowns) then applies the rules that pin tags or withhold
+//! loses no copy. [`crate::apply_pins_and_cooldowns`] then applies the rules that pin tags or withhold
 //! new images.
 
 mod digest;
 mod fall_back_to_cached_copy;
-mod freshness;
+mod fresh_stale_or_expired;
 mod official_images;
 mod recheck_earlier_upstreams;
 mod refresh_ahead;
@@ -20,7 +20,7 @@ mod wait_with_stale_copy;
 use std::sync::Arc;
 
 use digest::{DigestResolver, Purpose};
-use freshness::CachedCopies;
+use fresh_stale_or_expired::CachedCopies;
 use recheck_earlier_upstreams::HigherUpstreams;
 use refresh_ahead::RefreshAhead;
 use result::ResolveResult;

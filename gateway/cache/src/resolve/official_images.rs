@@ -17,7 +17,7 @@ use roadstead_proto::metadata::query::Consistency;
 use tokio_util::task::TaskTracker;
 
 use super::fall_back_to_cached_copy::is_outage;
-use super::freshness::{CachedCopies, absence};
+use super::fresh_stale_or_expired::{CachedCopies, absence};
 use crate::fetch::error::FetchError;
 
 /// Extracts the `FetchError` from a caller's error type. Returns `None` if pulling the image under another repository

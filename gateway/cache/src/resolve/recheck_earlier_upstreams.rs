@@ -21,7 +21,7 @@ use roadstead_upstream::protocol::deadline::Deadline;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
 
-use super::freshness::{CachedCopies, absence};
+use super::fresh_stale_or_expired::{CachedCopies, absence};
 use super::tag_request::TagRequest;
 use crate::fetch::error::FetchError;
 

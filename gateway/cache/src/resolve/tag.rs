@@ -18,7 +18,7 @@ use roadstead_proto::time::Timestamp;
 use roadstead_proto::trace;
 use tokio_util::task::TaskTracker;
 
-use super::freshness::{CachedCopies, CachedCopy, FreshEntry, TagState, absence, shown_age};
+use super::fresh_stale_or_expired::{CachedCopies, CachedCopy, FreshEntry, TagState, absence, shown_age};
 use super::recheck_earlier_upstreams::HigherUpstreams;
 use super::refresh_ahead::RefreshAhead;
 use super::result::{LookupKey, ResolveResult, Resolved};

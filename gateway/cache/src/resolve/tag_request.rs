@@ -15,7 +15,7 @@ use roadstead_upstream::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use roadstead_upstream::protocol::deadline::Deadline;
 use tracing::info;
 
-use super::freshness::{CachedCopies, CachedCopy, TagState, is_usable};
+use super::fresh_stale_or_expired::{CachedCopies, CachedCopy, TagState, is_usable};
 use super::result::Resolved;
 use crate::fetch::error::{FetchError, upstream_fault};
 use crate::fetch::manifests::{ManifestRequest, entry_of};

@@ -17,12 +17,12 @@ use roadstead_upstream::error::UpstreamAnswer;
 use roadstead_upstream::protocol::deadline::Deadline;
 
 use super::fall_back_to_cached_copy::{is_outage, serve_stale, with_own_copy};
-use super::freshness::{CachedCopies, TagState};
+use super::fresh_stale_or_expired::{CachedCopies, TagState};
 use super::result::{LookupKey, ResolveResult, joined_result};
 use super::tag_request::TagRequest;
 use crate::fetch::error::FetchError;
 use crate::fetch::manifests::entry_of;
-use crate::fetch::next_upstream::{NamedBy, ask_in_order, may_be_skipped};
+use crate::fetch::when_to_try_next_upstream::{NamedBy, ask_in_order, may_be_skipped};
 
 /// Looks up tags at the upstreams. A gateway runs one lookup per tag at a time.
 pub(super) struct UpstreamLookups {

@@ -34,12 +34,12 @@ use tracing::warn;
 
 pub use self::error::WarmUpError;
 use self::rate_limit::within_rate_limit;
+use crate::apply_pins_and_cooldowns::{PinsAndCooldowns, ServeError};
 use crate::fetch::blobs::Blobs;
 use crate::fetch::error::{FetchError, upstream_fault};
 use crate::fetch::manifests::Manifest;
-use crate::fetch::next_upstream::may_be_skipped;
+use crate::fetch::when_to_try_next_upstream::may_be_skipped;
 use crate::metadata_cache::MetadataCache;
-use crate::pins_and_cooldowns::{PinsAndCooldowns, ServeError};
 use crate::resolve::{Resolved, Resolver};
 use crate::stored_objects::{StoreAs, StoredObjects};
 

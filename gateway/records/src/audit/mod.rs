@@ -24,7 +24,7 @@ pub mod segment;
 mod space_limit;
 mod spool;
 mod tail;
-mod upload;
+mod upload_or_drop;
 mod writer;
 
 pub use delete_oldest_days::{AuditRetention, StoredDays};

@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use super::patterns::{ImagePattern, Replacement, TagPattern, TeamPattern};
 use crate::day::Day;
 use crate::image::digest::Digest;
-use crate::image::pattern::{PatternInput, Specificity};
+use crate::image::pattern::PatternInput;
 use crate::limits;
 use crate::time::Timestamp;
 
@@ -94,17 +94,6 @@ pub enum RulesError {
     /// The number of the invalid rule, counted from 1, and the reason.
     #[error("rule {0}: {1}")]
     Rule(usize, String),
-}
-
-/// A sort key for how specific a rule is. Among matching rules, the one with the greatest key decides.
-pub(super) type Precedence = (Specificity, TagSpecificity, bool, bool, Option<Timestamp>, bool, bool);
-
-/// A single tag is narrower than a tag pattern, which is narrower than all tags.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum TagSpecificity {
-    All,
-    Some(Specificity),
-    One,
 }
 
 impl Effect {
@@ -279,16 +268,5 @@ impl Rule {
             (Some(pattern), Some(tag)) => pattern.0.matches_input(tag),
             (Some(_), None) => self.effect == Effect::Allow,
         }
-    }
-
-    pub(super) fn precedence(&self) -> Precedence {
-        let tag = match &self.tag {
-            None => TagSpecificity::All,
-            Some(pattern) if pattern.0.is_exact() => TagSpecificity::One,
-            Some(pattern) => TagSpecificity::Some(pattern.0.specificity()),
-        };
-        let (has_teams, has_end) = (!self.teams.is_empty(), self.until.is_some());
-        let (denies, restricts) = (self.effect == Effect::Deny, self.effect != Effect::Allow);
-        (self.image.specificity(), tag, has_teams, has_end, self.from, denies, restricts)
     }
 }

@@ -23,15 +23,16 @@
 //! `deny` rule with a tag pattern does not apply, because an allowed tag may have the same content.
 //! A `replace` rule never applies to a request by digest.
 
+mod decide_deny_pin_and_cooldown;
 mod definition;
-mod image_rules;
 mod patterns;
+mod precedence;
 mod registry_rules;
 mod text;
 mod upstream_policy;
 
+pub use decide_deny_pin_and_cooldown::{Choice, Held, ImageRules};
 pub use definition::{Effect, Note, NoteError, Rule, RuleFields, RulesError};
-pub use image_rules::{Choice, Held, ImageRules};
 pub use patterns::{ImagePattern, OwnedImages, OwnedImagesError, TagPattern, TeamPattern};
 pub use registry_rules::{Notice, RegistryRule, RegistryRules};
 pub use text::{RuleTextError, duration_text, time_text};

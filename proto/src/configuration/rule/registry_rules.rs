@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use super::definition::{Effect, Rule, RulesError};
 use super::patterns::Replacement;
+use super::precedence::precedence;
 use crate::image::name::{RepositoryName, Tag};
 use crate::limits;
 
@@ -113,7 +114,7 @@ impl RegistryRules {
         let prepare =
             |(number, rule)| RegistryRule::new(number, rule).map_err(|reason| RulesError::Rule(number, reason));
         let mut rules: Vec<RegistryRule> = (1..).zip(rules).map(prepare).collect::<Result<_, _>>()?;
-        rules.sort_by_key(|one| Reverse(one.rule.precedence()));
+        rules.sort_by_key(|one| Reverse(precedence(&one.rule)));
         Ok(Self((!rules.is_empty()).then(|| rules.into())))
     }
 

@@ -9,6 +9,7 @@
 
 use super::definition::{Effect, Rule, RulesError};
 use super::patterns::{ImagePattern, OwnedImages};
+use super::precedence::precedence;
 use crate::image::name::{RepositoryName, Tag};
 use crate::image::namespace::Namespace;
 use crate::image::pattern::PatternInput;
@@ -103,7 +104,7 @@ impl UpstreamPolicy {
         let matching = self.rules.iter().enumerate().filter(|(_, rule)| matches(rule));
         // If several rules are equally specific, the first must win. `max_by_key` returns the last maximum, so the
         // order is reversed.
-        match matching.rev().max_by_key(|(_, rule)| rule.precedence()) {
+        match matching.rev().max_by_key(|(_, rule)| precedence(rule)) {
             Some((at, rule)) => RuleVerdict { allowed: rule.effect == Effect::Allow, rule: Some(at) },
             None => RuleVerdict { allowed: self.rules.iter().all(|rule| rule.effect == Effect::Deny), rule: None },
         }

@@ -2,7 +2,7 @@
 
 use roadstead_access::authorization;
 use roadstead_api::{FullRegistry, FullRegistryFields, GroupQuery, RegistryUpstream, Rule, UpstreamOrder, v1};
-use roadstead_base::oci::mirror_namespace::by_namespace;
+use roadstead_base::oci::upstream_for_host::by_namespace;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::prefix::Prefix;
 use roadstead_proto::configuration::registry::{Registry, UpstreamId};

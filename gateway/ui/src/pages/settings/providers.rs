@@ -4,7 +4,7 @@ use askama::Template;
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
-use roadstead_api::endpoints::Endpoint;
+use roadstead_api::endpoints_and_roles::Endpoint;
 use roadstead_api::{ClaimRule, IdentityProvider, IdentityProviderKind, IdentityProviderSpec, v1};
 
 use super::frame::{Headline, PROVIDERS};

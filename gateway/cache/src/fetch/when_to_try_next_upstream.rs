@@ -13,7 +13,7 @@ use roadstead_proto::trace;
 use roadstead_upstream::error::{UpstreamAnswer, UpstreamMiss};
 use tracing::warn;
 
-use super::error::FetchError;
+use crate::fetch::error::FetchError;
 
 /// Whether content is requested by tag or by digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

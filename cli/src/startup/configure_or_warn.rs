@@ -11,7 +11,7 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore};
 
-use super::initial_upstreams;
+use super::initial_registry_and_upstreams;
 use crate::settings::Settings;
 use crate::settings::upstreams::InitialUpstream;
 
@@ -56,12 +56,12 @@ pub(crate) async fn configure(
     if let Some(upstream) = settings.upstreams.iter().find(reveals) {
         return Err(ConfigureError::OwnSecret(upstream.settings.name.clone()));
     }
-    match initial_upstreams::first_registry(stored) {
+    match initial_registry_and_upstreams::first_registry(stored) {
         None => {
-            meta.propose(Command::Bootstrap(initial_upstreams::bootstrap(settings, keyring)?)).await?;
+            meta.propose(Command::Bootstrap(initial_registry_and_upstreams::bootstrap(settings, keyring)?)).await?;
         }
         Some((_, upstreams)) if settings.has_configured_upstreams => {
-            warnings.extend(initial_upstreams::difference(&settings.upstreams, &upstreams, keyring));
+            warnings.extend(initial_registry_and_upstreams::difference(&settings.upstreams, &upstreams, keyring));
         }
         Some(_) => {}
     }

@@ -102,5 +102,5 @@ fn described(settings: &UpstreamSettings) -> String {
 }
 
 #[cfg(test)]
-#[path = "initial_upstreams_tests.rs"]
+#[path = "initial_registry_and_upstreams_tests.rs"]
 mod tests;

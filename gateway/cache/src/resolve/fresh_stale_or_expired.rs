@@ -23,7 +23,7 @@ use roadstead_upstream::UpstreamClient;
 
 use super::result::Resolved;
 use crate::fetch::manifests::{Manifest, Manifests, entry_of};
-use crate::fetch::next_upstream::may_be_skipped;
+use crate::fetch::when_to_try_next_upstream::may_be_skipped;
 use crate::metadata_cache::{CachedTag, MetadataCache, RequestKey, TagAnswers};
 
 /// How long a tag is served after it disappeared upstream (`on_not_found = stale`).

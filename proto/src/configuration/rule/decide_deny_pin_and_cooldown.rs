@@ -12,6 +12,7 @@
 use std::time::Duration;
 
 use super::definition::Effect;
+use super::precedence::precedence;
 use super::registry_rules::{Notice, RegistryRule, RegistryRules};
 use crate::image::digest::Digest;
 use crate::image::name::{RepositoryName, Tag};
@@ -178,7 +179,7 @@ impl ImageRules {
         }
         let warning = self.deciding(Effect::Warn, tag, self.now)?;
         let is_exempt = self.deciding(Effect::Allow, tag, self.now).is_some_and(|other| {
-            other.rule.effect != Effect::Allow || other.rule.precedence() > warning.rule.precedence()
+            other.rule.effect != Effect::Allow || precedence(&other.rule) > precedence(&warning.rule)
         });
         (!is_exempt).then_some((warning, &warning.notice))
     }
@@ -296,5 +297,5 @@ impl ImageRules {
 }
 
 #[cfg(test)]
-#[path = "image_rules_tests.rs"]
+#[path = "decide_deny_pin_and_cooldown_tests.rs"]
 mod tests;

@@ -1,0 +1,27 @@
+//! Which rule decides if several match. The parent module lists the criteria in words.
+
+use super::definition::{Effect, Rule};
+use crate::image::pattern::Specificity;
+use crate::time::Timestamp;
+
+/// A sort key for how specific a rule is. Among matching rules, the one with the greatest key decides.
+pub(super) type Precedence = (Specificity, TagSpecificity, bool, bool, Option<Timestamp>, bool, bool);
+
+/// A single tag is narrower than a tag pattern, which is narrower than all tags.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum TagSpecificity {
+    All,
+    Some(Specificity),
+    One,
+}
+
+pub(super) fn precedence(rule: &Rule) -> Precedence {
+    let tag = match &rule.tag {
+        None => TagSpecificity::All,
+        Some(pattern) if pattern.0.is_exact() => TagSpecificity::One,
+        Some(pattern) => TagSpecificity::Some(pattern.0.specificity()),
+    };
+    let (has_teams, has_end) = (!rule.teams.is_empty(), rule.until.is_some());
+    let (denies, restricts) = (rule.effect == Effect::Deny, rule.effect != Effect::Allow);
+    (rule.image.specificity(), tag, has_teams, has_end, rule.from, denies, restricts)
+}
