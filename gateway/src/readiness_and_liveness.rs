@@ -14,7 +14,7 @@ use axum::routing::get;
 use http::StatusCode;
 use roadstead_base::http_server::{IncomingRequest, RequestHandler};
 use roadstead_base::telemetry::Telemetry;
-use roadstead_cache::cluster::clock_check::ClockCheck;
+use roadstead_cache::cluster::confirm_own_clock::ClockCheck;
 use roadstead_cache::cluster::session::Session;
 use roadstead_cache::stored_objects::StoredObjects;
 use roadstead_rpc::Identity;

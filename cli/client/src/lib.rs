@@ -26,7 +26,7 @@ use output::CommandOutput;
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::connection::{Connection, ServerAccess};
 use roadstead_cli_common::exit::print;
-pub use runtimes::containerd::hosts_toml;
+pub use runtimes::containerd_hosts_toml::hosts_toml;
 
 /// The end of the help text of every command.
 pub(crate) const AFTER_HELP: &str = "\

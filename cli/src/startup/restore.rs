@@ -20,7 +20,6 @@ use crate::directory::Directory;
 use crate::directory::{SecretKeyError, secret_key};
 use crate::settings::SECRET_KEY_VARIABLE;
 use crate::settings::Settings;
-use roadstead_proto::metadata::MetaStore;
 
 /// Which metadata backup to restore: the newest, or the one with a given name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -22,7 +22,7 @@ use tracing::warn;
 
 use super::signing_keys::SigningKeys;
 use roadstead_base::memory::hasher::SeededHasher;
-use roadstead_base::oci::pull_path::Prefixes;
+use roadstead_base::oci::registry_for_prefix::Prefixes;
 use roadstead_base::oci::upstream_for_host::by_namespace;
 use roadstead_base::secrets::encryption::{Keyring, Purpose};
 

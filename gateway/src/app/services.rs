@@ -12,7 +12,7 @@ use roadstead_base::reference_clock::ReferenceClock;
 use roadstead_base::secrets::encryption::Keyring;
 use roadstead_base::telemetry::expiry_warnings::Expiries;
 use roadstead_cache::apply_pins_and_cooldowns::PinsAndCooldowns;
-use roadstead_cache::cluster::clock_check::ClockCheck;
+use roadstead_cache::cluster::confirm_own_clock::ClockCheck;
 use roadstead_cache::cluster::keep_alive_reports::stagger;
 use roadstead_cache::cluster::session::Session;
 use roadstead_cache::fetch::blobs::Blobs;

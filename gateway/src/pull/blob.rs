@@ -31,7 +31,7 @@ use super::metrics::PullMetrics;
 use super::multipart::Multipart;
 use super::not_found_hint::{fetch_error, image_name};
 use super::range::{self, Selection};
-use super::request::{PullResponse, RequestHead};
+use super::request_and_response_types::{PullResponse, RequestHead};
 use super::respond::{ResponseHead, accept_ranges, not_modified, redirected, respond, stream, unchanged};
 
 /// Responds to requests for blobs.

@@ -23,7 +23,7 @@ use roadstead_records::statistics::UsageLog;
 use tracing::{debug, warn};
 
 use super::error::PullError;
-use super::request::RequestHead;
+use super::request_and_response_types::RequestHead;
 use super::requests_per_client::{UnfinishedRequests, address_key};
 use super::route::{self, Operation, Pull, PullRequest};
 

@@ -21,7 +21,7 @@ use super::error::{PullError, RequestedContent};
 use super::metrics::PullMetrics;
 use super::not_found_hint::{fetch_error, hint, image_name};
 use super::range::{self, Selection};
-use super::request::PullResponse;
+use super::request_and_response_types::PullResponse;
 use super::respond::{ResponseHead, not_modified, respond, unchanged};
 
 /// Responds to requests for manifests.

@@ -11,7 +11,7 @@ use roadstead_proto::image::name::Reference;
 
 use super::error::{PullError, RequestedContent};
 use super::not_found_hint::{fetch_error, image_name};
-use super::request::PullResponse;
+use super::request_and_response_types::PullResponse;
 use super::respond::list;
 
 const FILTERS_APPLIED: HeaderName = HeaderName::from_static("oci-filters-applied");

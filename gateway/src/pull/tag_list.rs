@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::error::{PullError, RequestedContent};
 use super::not_found_hint::{fetch_error, hint};
-use super::request::PullResponse;
+use super::request_and_response_types::PullResponse;
 use super::respond;
 use super::route::ListPage;
 

@@ -23,7 +23,7 @@ use tracing::{debug, info};
 
 use super::store_space::evict;
 use crate::metrics::UpkeepMetrics;
-use roadstead_cache::cluster::clock_check::ClockCheck;
+use roadstead_cache::cluster::confirm_own_clock::ClockCheck;
 
 pub struct AgeLimits {
     pub meta: Arc<dyn MetaStore>,

@@ -12,7 +12,7 @@ use roadstead_proto::time::Timestamp;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info};
 
-use roadstead_cache::cluster::clock_check::ClockCheck;
+use roadstead_cache::cluster::confirm_own_clock::ClockCheck;
 
 /// The interval at which this gateway asks the metadata nodes to remove obsolete rows. They do so only once a day, by
 /// their own clocks. If the gateway asked only once a day, its request could arrive just too early.

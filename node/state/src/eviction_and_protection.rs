@@ -20,7 +20,7 @@ use roadstead_proto::time::Timestamp;
 use crate::cache::content_of_images::{self, RepositoryImages};
 use crate::cache::references;
 use crate::cache::{entries, last_used, remove_entries};
-use crate::configuration::{cleanup_policies, links};
+use crate::configuration::{cleanup_policies_and_schedule, links};
 use crate::rows::load_all;
 use crate::stored::eviction_order_and_group_shares::{EvictionOrder, Goal};
 use crate::stored::objects;
@@ -65,12 +65,12 @@ pub(crate) fn evict_unused(
     confirmed: Timestamp,
 ) -> Result<Outcome, ApplyError> {
     let now = confirmed.min(context.counters.now);
-    let Some(unused_since) = cleanup_policies::begin_run_if_due(context, group, now)? else {
+    let Some(unused_since) = cleanup_policies_and_schedule::begin_run_if_due(context, group, now)? else {
         return Ok(Outcome::Evicted(Evicted { is_complete: true, ..Evicted::default() }));
     };
     let order = EvictionOrder::for_age(context, region, group, unused_since, now, EVICTION_STEP)?;
     let (evicted, _) = evict_in_order(context, order, protected)?;
-    cleanup_policies::count_evicted(context, group, evicted)?;
+    cleanup_policies_and_schedule::count_evicted(context, group, evicted)?;
     Ok(Outcome::Evicted(evicted))
 }
 

@@ -12,7 +12,7 @@ pub mod configuration;
 #[cfg(any(test, feature = "test-util"))]
 pub mod conformance;
 pub(crate) mod eviction_and_protection;
-mod leases;
+mod gateway_sessions_and_leases;
 #[cfg(any(test, feature = "test-util"))]
 pub mod memory;
 pub mod query;
@@ -193,20 +193,20 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::PutGitLab { url, rules } => configuration::identity_providers::put_gitlab(context, url, rules),
         Command::DeleteGitLab => configuration::identity_providers::delete_gitlab(context),
         Command::CreateCleanupPolicy { group, settings } => {
-            configuration::cleanup_policies::create(context, *group, *settings)
+            configuration::cleanup_policies_and_schedule::create(context, *group, *settings)
         }
-        Command::UpdateCleanupPolicy(update) => configuration::cleanup_policies::update(context, update),
-        Command::DeleteCleanupPolicy(group) => configuration::cleanup_policies::delete(context, *group),
+        Command::UpdateCleanupPolicy(update) => configuration::cleanup_policies_and_schedule::update(context, update),
+        Command::DeleteCleanupPolicy(group) => configuration::cleanup_policies_and_schedule::delete(context, *group),
         Command::EvictUnused { region, group, protected, confirmed } => {
             eviction_and_protection::evict_unused(context, region, *group, protected, *confirmed)
         }
         Command::DropUnused { group, upstream, unused_since, after } => {
             cache::entry_quota::drop_unused(context, *group, *upstream, *unused_since, after.as_deref())
         }
-        Command::OpenSession(registration) => leases::open_session(context, registration),
-        Command::EndSessions(ids) => leases::end_sessions(context, ids),
-        Command::Acquire(request) => leases::acquire(context, request),
-        Command::Release { key, token } => leases::release(context, key, *token),
+        Command::OpenSession(registration) => gateway_sessions_and_leases::open_session(context, registration),
+        Command::EndSessions(ids) => gateway_sessions_and_leases::end_sessions(context, ids),
+        Command::Acquire(request) => gateway_sessions_and_leases::acquire(context, request),
+        Command::Release { key, token } => gateway_sessions_and_leases::release(context, key, *token),
         Command::Complete(completion) => cache::entries::complete(context, completion),
         Command::RecordAccess(access) => cache::entries::record_access_by_head(context, access),
         Command::PurgeEntry(entry) => cache::remove_entries::purge(context, entry),

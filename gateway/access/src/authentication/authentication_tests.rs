@@ -10,7 +10,8 @@ use roadstead_base::secrets::jwt_crypto;
 use roadstead_metadata::snapshot::TokenIndex;
 use roadstead_proto::clock::ManualClock;
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::registry::SigningKeyId;
+use roadstead_proto::configuration::registry::{GroupId, SigningKeyId};
+use roadstead_proto::configuration::token::Role;
 use roadstead_proto::configuration::token::SigningKey;
 use roadstead_proto::configuration::upstream::UpstreamUrl;
 

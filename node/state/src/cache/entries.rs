@@ -19,7 +19,7 @@ use roadstead_proto::time::Timestamp;
 use super::entry_index::{self, IndexPosition};
 use super::last_used;
 use crate::cache::references;
-use crate::leases::{end_lease, was_raised_since};
+use crate::gateway_sessions_and_leases::{end_lease, was_raised_since};
 use crate::rows::{load, store};
 use crate::stored::objects;
 use crate::table::{self, Table};

@@ -2,7 +2,7 @@
 
 mod adoption;
 mod audit;
-mod audit_row;
+mod audit_row_wording;
 mod cache_entry;
 mod cluster;
 mod expiry;
@@ -15,7 +15,7 @@ mod usage;
 
 pub use adoption::*;
 pub use audit::*;
-pub use audit_row::*;
+pub use audit_row_wording::*;
 pub use cache_entry::*;
 pub use cluster::*;
 pub use expiry::*;

@@ -24,7 +24,9 @@ use crate::error::ClientError;
 use crate::find::{Named as _, registry};
 use crate::names::{self, Names};
 use crate::output::{CommandOutput, cell, time};
-use crate::runtimes::{Address, ConfigurationSnippet, HUB, Machine, MirrorPath, MirrorState, Runtime, containerd};
+use crate::runtimes::{
+    Address, ConfigurationSnippet, HUB, Machine, MirrorPath, MirrorState, Runtime, containerd_hosts_toml,
+};
 use crate::upstream_failure;
 
 pub(crate) const LONG_ABOUT: &str = "\
@@ -313,7 +315,7 @@ impl MirrorCheck {
     fn answers(&self, sends_name: bool, path: MirrorPath, name: &str) -> bool {
         let has_prefix = path == MirrorPath::Prefix;
         let is_implied = name == HUB && self.implies_hub && has_prefix;
-        let has_name = is_implied || name == containerd::ANY || self.names.iter().any(|known| known == name);
+        let has_name = is_implied || name == containerd_hosts_toml::ANY || self.names.iter().any(|known| known == name);
         (has_prefix || self.is_default) && (!sends_name || has_name)
     }
 }

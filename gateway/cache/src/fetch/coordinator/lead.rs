@@ -5,12 +5,10 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use roadstead_base::config::Timeouts;
-use roadstead_base::http_exchange::ExchangeError;
 use roadstead_base::telemetry::steps;
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::cache::lease::FetchedContent;
 use roadstead_proto::image::media_type::MediaType;
-use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::{limits, trace};
 use roadstead_storage::blob::{BlobStore, PutBody};
 use roadstead_storage::disk_tier::DiskTier;
@@ -21,9 +19,10 @@ use roadstead_upstream::error::UpstreamAnswer;
 use roadstead_upstream::parallel_ranges::ParallelRanges;
 use roadstead_upstream::requests::blob_requests::BlobBody;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 use super::acquire_lease::lease_key;
+use super::copy_from_other_region::RegionCopies;
 use super::hand_over::{Interruption, LeaderChanges};
 use super::stalled_download::stalled;
 use super::state::{Coordination, State};
@@ -230,12 +229,12 @@ impl Leader {
             destination.resize(writer.size());
             let offset = writer.received_bytes();
             info!(digest = %download.digest(), offset, "taking over a download");
-            return match self.open_copy(download, offset).await {
+            return match self.copies().open(download, offset).await {
                 Some(body) => Ok(UpstreamAnswer::Here(body)),
                 None => upstream.take_over(offset, writer.size(), budget).await.map(UpstreamAnswer::Here),
             };
         }
-        let body = match self.open_copy(download, 0).await {
+        let body = match self.copies().open(download, 0).await {
             Some(body) => body,
             None => match upstream.open().await? {
                 UpstreamAnswer::Here(body) => body,
@@ -251,33 +250,12 @@ impl Leader {
         Ok(UpstreamAnswer::Here(body))
     }
 
-    fn upstream<'a>(&'a self, download: &'a Download) -> UpstreamDownload<'a> {
-        UpstreamDownload { client: &self.client, ranges: self.ranges.as_ref(), timeouts: self.timeouts, download }
+    fn copies(&self) -> RegionCopies<'_> {
+        RegionCopies { regions: &self.regions, metadata: &self.metadata, ranges: self.ranges.as_ref() }
     }
 
-    /// Opens another region's copy of the blob at `offset`. Returns `None` if no copy can be opened, or if the metadata
-    /// does not confirm that the requested repository contains the blob. If reading the copy fails midway, the rest is
-    /// downloaded from the upstream.
-    async fn open_copy(&self, download: &Download, offset: u64) -> Option<BlobBody> {
-        if self.regions.is_empty() {
-            return None;
-        }
-        let target = download.target();
-        let views = std::slice::from_ref(&target.view);
-        let read = self.metadata.look_up_among(views, &target.repository, &target.digest, Consistency::Local);
-        let looked_up = read.await.ok()?;
-        let (_, access) = looked_up.elsewhere.with_access.into_iter().next()?;
-        if download.priority().required_size().is_some_and(|size| size != access.size) {
-            return None;
-        }
-        let copy = self.regions.open(&looked_up.elsewhere.copies, offset).await?;
-        debug!(digest = %download.digest(), object = %copy.location.key, offset, "copying from another region");
-        download.copies_under(access);
-        let size = Some(copy.location.size);
-        let body = copy
-            .split(self.ranges.as_ref(), offset)
-            .map(|item| item.map_err(|error| ExchangeError::Connection(error.to_string())));
-        Some(BlobBody { offset, size, body: body.boxed(), is_from_upstream: false, ranges_at: None })
+    fn upstream<'a>(&'a self, download: &'a Download) -> UpstreamDownload<'a> {
+        UpstreamDownload { client: &self.client, ranges: self.ranges.as_ref(), timeouts: self.timeouts, download }
     }
 
     /// Completes when another gateway should take over the download. That is the case if the download has stalled, if

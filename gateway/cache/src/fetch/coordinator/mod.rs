@@ -15,6 +15,7 @@
 //! own clients and records the result later.
 
 mod acquire_lease;
+mod copy_from_other_region;
 mod follow;
 mod hand_over;
 mod lead;
