@@ -191,7 +191,12 @@ impl Reply {
 
     /// The values of one field in all entries of a list.
     pub(crate) fn each(&self, field: &str) -> Vec<Value> {
-        self.body.as_array().unwrap().iter().map(|entry| entry[field].clone()).collect()
+        self.body
+            .as_array()
+            .unwrap_or_else(|| panic!("no list in {self:?}"))
+            .iter()
+            .map(|entry| entry[field].clone())
+            .collect()
     }
 
     /// Checks for a validation error with this reason for a field.

@@ -81,6 +81,8 @@ async fn the_days_until_a_token_expires_are_reported_until_it_is_revoked() {
     create("one-job", 3600).await;
     let created = create("ci", 90 * DAY).await;
     office.world.clock.advance(Duration::from_secs(70 * DAY));
+    // The gateway's last answer from the metadata is now 70 days old, so it refuses tokens until the next one.
+    eventually("tokens are accepted", async || office.admin().get("/api/v1/whoami").await.status == 200).await;
     let has_metric = async |part| office.world.counted("roadstead_token_days_left", part).await;
     eventually("the metric follows the clock", async || has_metric(r#"{group="default",token="ci"} 20"#).await).await;
     let owner = office.client(Some(created.body["token"].as_str().unwrap().to_owned().leak()));
