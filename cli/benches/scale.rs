@@ -228,7 +228,7 @@ impl Load {
         let reads = pace(self.reads, stop.clone(), |number| {
             let meta = self.meta.clone();
             let key = tag(number);
-            async move { meta.tag(&key, Consistency::Local).await.is_ok_and(|view| view.entry.is_some()) }
+            async move { meta.route(&key, Consistency::Local).await.is_ok_and(|route| route.is_some()) }
         });
         let writes = pace(self.writes, stop.clone(), |number| {
             let meta = self.meta.clone();

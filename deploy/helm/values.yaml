@@ -48,11 +48,15 @@ config:
   # Also applies to the nodes.
   log_format: text
 
-# Virtual registries and their rules, as in the file of `roadstead apply`. Each installation, upgrade and rollback applies them, and the
+# Virtual registries, as in the file of `roadstead apply`. Each installation, upgrade and rollback applies them, and the
 # upstreams in `config.upstream`. The registry `default` gets the upstreams that none lists. For example:
 #   - {name: default, upstreams: [docker-hub, quay]}
-#   - {name: ci, upstreams: [docker-hub], rules: [{effect: cooldown, image: "**", delay: 3d}]}
+#   - {name: ci, upstreams: [docker-hub]}
 registries: []
+
+# The rules of groups, which are applied in the same way. For example:
+#   - {path: default, rules: [{effect: cooldown, image: "**", delay: 3d}]}
+groups: []
 
 # Whether registries and upstreams that these values do not name are deleted, in the groups that they name.
 prune: false

@@ -4,7 +4,6 @@
 //! form (the OAuth 2 variant). Without credentials the token is anonymous and valid for registries that allow anonymous
 //! pulls. Each virtual registry has its own token endpoint, for engines that use it as a mirror.
 
-use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
@@ -42,6 +41,7 @@ use roadstead_records::statistics::UsageLog;
 use roadstead_records::story::{RunningStory, StoryLog, StoryRequest, trace_parent};
 use serde::Serialize;
 use tracing::{info, warn};
+use url::form_urlencoded;
 
 pub struct TokenEndpoint {
     pub(crate) buffers: Arc<BufferBudget>,
@@ -91,7 +91,11 @@ impl TokenEndpoint {
             Ok(response) => return response,
             Err(reason) => reason,
         };
-        let address = request.scopes.iter().next().map(|address| self.snapshots.current().prefixes.locate(address));
+        let address = request
+            .scopes
+            .iter()
+            .next()
+            .map(|address| by_prefix(&self.snapshots.current(), address, self.mirror_registry));
         let address = address.as_ref();
         let of_story = StoryRequest {
             id: id.clone(),
@@ -114,7 +118,10 @@ impl TokenEndpoint {
 
     async fn parse(&self, head: &Parts, body: Body, client: IpAddr) -> Result<TokenRequest, TokenRefusal> {
         match head.method {
-            Method::GET | Method::HEAD => parse_query(head),
+            Method::GET | Method::HEAD => {
+                let query = head.uri.query().unwrap_or_default();
+                Ok(TokenRequest { password: header_password(head), scopes: scopes(head, query.as_bytes()) })
+            }
             Method::POST => {
                 parse_form(head, body, Buffer::new(&self.buffers, BufferOwner::Sender(client.into()))).await
             }
@@ -196,7 +203,7 @@ impl TokenEndpoint {
         let addresses = request.scopes.iter().flat_map(|address| {
             [address.clone()]
                 .into_iter()
-                .chain(Some(snapshot.prefixes.locate(address)).filter(|other| other != address))
+                .chain(Some(by_prefix(&snapshot, address, None)).filter(|other| other != address))
         });
         let scopes =
             addresses.filter(|address| self.may_pull(&snapshot, &principal, address, anonymous_pull)).collect();
@@ -216,7 +223,7 @@ impl TokenEndpoint {
 
     /// Whether the request names images, and anonymous clients may pull all of them.
     fn are_open(&self, snapshot: &Snapshot, scopes: &Scopes, anonymous_pull: bool) -> bool {
-        let mut addresses = scopes.iter().map(|address| snapshot.prefixes.locate(address)).peekable();
+        let mut addresses = scopes.iter().map(|address| by_prefix(snapshot, address, self.mirror_registry)).peekable();
         addresses.peek().is_some()
             && addresses.all(|address| self.may_pull(snapshot, &Principal::Anonymous, &address, anonymous_pull))
     }
@@ -231,40 +238,40 @@ impl TokenEndpoint {
         anonymous_pull: bool,
     ) -> bool {
         let registry = address.registry.or(self.mirror_registry);
-        registry.is_some_and(|registry| authorization::may_pull_from(snapshot, principal, registry, anonymous_pull))
+        registry.is_some_and(|registry| {
+            authorization::registry_access(snapshot, principal, registry, anonymous_pull).is_ok()
+        })
     }
 }
 
-fn parse_query(head: &Parts) -> Result<TokenRequest, TokenRefusal> {
-    let password = head.headers.get(AUTHORIZATION).map(|value| {
-        let presented = value.to_str().ok().and_then(Presented::parse).ok_or(AuthError::Malformed)?;
-        Ok(presented.secret().clone())
-    });
-    let query: Vec<_> = url::form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes()).collect();
-    Ok(TokenRequest { password, scopes: scopes(head, &query) })
+/// Selects the registry whose prefix a name begins with, and removes the prefix. Other addresses stay as they are.
+fn by_prefix(snapshot: &Snapshot, address: &RepositoryAddress, mirror: Option<RegistryId>) -> RepositoryAddress {
+    let split = authorization::split_prefix(snapshot, &address.repository, mirror, None);
+    split.filter(|_| address.registry.is_none()).unwrap_or_else(|| address.clone())
+}
+
+fn header_password(head: &Parts) -> Option<Result<Secret, AuthError>> {
+    let presented = head.headers.get(AUTHORIZATION)?.to_str().ok().and_then(Presented::parse);
+    Some(presented.map(|presented| presented.secret().clone()).ok_or(AuthError::Malformed))
 }
 
 /// The repositories in the request's `scope` parameters. If the request went to the token endpoint of one virtual
 /// registry, names without a registry belong to that registry.
-fn scopes(head: &Parts, parameters: &[(Cow<'_, str>, Cow<'_, str>)]) -> Scopes {
+fn scopes(head: &Parts, parameters: &[u8]) -> Scopes {
     let (ApiBase(registry), _) = ApiBase::split(head.uri.path());
-    let values = parameters.iter().filter(|(name, _)| name == "scope").map(|(_, value)| value.as_ref());
-    Scopes::requested(values, registry)
+    let scopes: Vec<_> = form_urlencoded::parse(parameters).filter(|(name, _)| name == "scope").collect();
+    Scopes::requested(scopes.iter().map(|(_, value)| value.as_ref()), registry)
 }
 
 async fn parse_form(head: &Parts, body: Body, buffer: Buffer) -> Result<TokenRequest, TokenRefusal> {
     let form = request_body::read(body, buffer).await.map_err(TokenRefusal::Body)?;
-    let form: Vec<_> = url::form_urlencoded::parse(&form).collect();
-    let field = |field: &str| form.iter().find(|(name, _)| name == field).map(|(_, value)| value.as_ref());
-    if field("grant_type") != Some("password") {
+    let field = |field: &str| form_urlencoded::parse(&form).find(|(name, _)| name == field).map(|(_, value)| value);
+    if field("grant_type").as_deref() != Some("password") {
         return Err(TokenRefusal::Grant);
     }
-    let password = field("password").filter(|password| !password.is_empty()).map(Secret::new);
-    let scopes = scopes(head, &form);
-    match password {
-        None => parse_query(head).map(|request| TokenRequest { scopes, ..request }),
-        password => Ok(TokenRequest { password: password.map(Ok), scopes }),
-    }
+    let password = field("password").filter(|password| !password.is_empty());
+    let password = password.map(|password| Ok(Secret::new(password)));
+    Ok(TokenRequest { password: password.or_else(|| header_password(head)), scopes: scopes(head, &form) })
 }
 
 /// The HTTP status, the OCI error code and the message for a refused token request.

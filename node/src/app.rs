@@ -12,13 +12,14 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::network::NetSnapshot;
-use openraft::{RaftMetrics, RaftNetworkFactory, ServerState};
+use openraft::{LogIdOptionExt as _, RaftMetrics, RaftNetworkFactory, ServerState};
 use parking_lot::Mutex;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::metadata::ChangeFeed;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
+use tracing::{debug, error, warn};
 
 use crate::blocking::blocking;
 use crate::clock_skew::ClockSkew;
@@ -37,9 +38,9 @@ use crate::raft::machine::Machine;
 use crate::raft::network::{MembershipWatch, Peers};
 use crate::raft::slow_members::SlowMembers;
 use crate::raft::snapshot::{SnapshotFile, Snapshots};
-use crate::raft::{Group, LogId, Types};
+use crate::raft::{Group, Types};
 use crate::raft_group::announce_address::Greeter;
-use crate::status::{Role, Status};
+use crate::status::{Role, Status, role_of};
 use crate::store::files::Closed;
 use crate::store::full_disk::WaitPermit;
 use crate::store::layout::{LOG_FILE, STATE_FILE};
@@ -62,7 +63,7 @@ pub struct Node {
     meta: Arc<LocalMeta>,
     pub(crate) snapshots: Arc<Snapshots>,
     /// The open raft log and the lock on the data directory. `None` after shutdown.
-    log: Mutex<Option<OpenLog>>,
+    pub(crate) log: Mutex<Option<OpenLog>>,
     slow_members: Arc<SlowMembers>,
     jobs: TaskTracker,
     /// Cancels the background jobs, also if the member is dropped without a shutdown.
@@ -73,8 +74,8 @@ pub struct Node {
 }
 
 /// Resources that are released when the member stops.
-struct OpenLog {
-    file: Arc<LogFile>,
+pub(crate) struct OpenLog {
+    pub(crate) file: Arc<LogFile>,
     closed: Closed,
     writer: Writer,
     disk_waits: WaitPermit,
@@ -125,8 +126,7 @@ impl Node {
         let last_index_at_start = log.last_index();
         let feed = Arc::new(ChangeFeed::new(WATCH_WINDOW, Revision(state.applied_index().unwrap_or(0))));
         let compactor = Arc::clone(log.compactor());
-        let machine =
-            Machine::new(state.clone(), snapshots.clone(), feed.clone(), compactor.clone()).map_err(storage_error)?;
+        let machine = Machine::new(state.clone(), snapshots.clone(), feed.clone(), compactor).map_err(storage_error)?;
         let writer = Writer::start(Arc::clone(&log));
         let store = LogStore::new(Arc::clone(&log), writer.clone(), Arc::clone(&state));
         let name = Arc::new(GroupName::new(config.data_dir.clone(), &marker));
@@ -137,7 +137,6 @@ impl Node {
         watch_membership(group.server_metrics());
         let meta = Arc::new(LocalMeta {
             group,
-            compactor,
             state,
             disk: Arc::clone(&disk),
             feed,
@@ -200,7 +199,7 @@ impl Node {
             let meta = Arc::clone(&meta);
             async move {
                 if let Err(error) = meta.end_expired_sessions().await {
-                    tracing::debug!(%error, "failed to end expired sessions; the next check tries again");
+                    debug!(%error, "failed to end expired sessions; the next check tries again");
                 }
             }
         });
@@ -232,7 +231,7 @@ impl Node {
                 // It is enough to log a failed sync of the state file. Applying the next log entry then fails too,
                 // which stops raft.
                 if let Err(error) = blocking(move || state.checkpoint()).await {
-                    tracing::error!(%error, "failed to sync the state file");
+                    error!(%error, "failed to sync the state file");
                 }
             }
         });
@@ -279,12 +278,11 @@ impl Node {
         // it started with. `cluster_committed` is used because it comes from the current leader, and is never an old
         // value from disk.
         let is_ready = |metrics: &RaftMetrics<Types>| {
-            let index = |id: &Option<LogId>| id.map(|id| id.index);
             metrics.current_leader.is_some()
                 && metrics.cluster_committed.is_some()
                 && metrics.last_applied.is_some()
-                && index(&metrics.cluster_committed) >= self.last_index_at_start
-                && index(&metrics.last_applied) >= self.last_index_at_start
+                && metrics.cluster_committed.index() >= self.last_index_at_start
+                && metrics.last_applied.index() >= self.last_index_at_start
         };
         let is_done = |metrics: &RaftMetrics<Types>| metrics.running_state.is_err() || is_ready(metrics);
         let wait = self.meta.group.wait(None);
@@ -324,16 +322,6 @@ impl Node {
         }
     }
 
-    /// Triggers a raft snapshot, after which the log entries that it covers are deleted. Returns when the snapshot has
-    /// begun.
-    ///
-    /// # Errors
-    /// Returns an error if the member has stopped.
-    pub async fn compact(&self) -> Result<(), Stopped> {
-        self.meta.compactor.request_snapshot();
-        self.meta.group.trigger().snapshot().await.map_err(|error| Stopped { reason: error.to_string() })
-    }
-
     pub fn status(&self) -> Status {
         let metrics = self.meta.group.metrics().borrow_watched().clone();
         let is_waiting = metrics.membership_config.membership().nodes().next().is_none();
@@ -344,29 +332,21 @@ impl Node {
         Status {
             cluster: self.cluster().unwrap_or_default().to_owned(),
             node: metrics.id,
-            role: if is_waiting { Role::Waiting } else { state.into() },
+            role: if is_waiting { Role::Waiting } else { role_of(state) },
             leader: metrics.current_leader.filter(|_| !is_superseded),
             term: metrics.current_term,
             voters: metrics.membership_config.voter_ids().collect(),
             last_log: metrics.last_log_index,
-            committed: metrics.local_committed.map(|id| id.index),
+            committed: metrics.local_committed.index(),
             applied: self.meta.state.applied_index(),
             unsynced: self.meta.state.unsynced(),
-            snapshot: metrics.snapshot.map(|id| id.index),
+            snapshot: metrics.snapshot.index(),
             is_disk_full: self.meta.disk.is_full(),
             slow_voters: self.slow_members.among(metrics.membership_config.voter_ids()),
             log_entries,
             log_bytes: size(LOG_FILE),
             state_bytes: size(STATE_FILE),
         }
-    }
-
-    /// Closes the files without transferring the raft leadership. To simulate a crash, a test first simulates a power
-    /// loss and then calls this.
-    #[cfg(any(test, feature = "test-util"))]
-    pub async fn crash(&self) {
-        // Write errors are expected here, because the test has simulated a power loss.
-        let _ = self.close().await;
     }
 
     /// Shuts down. Transfers the leadership, makes all applied entries durable, and closes the files before it returns.
@@ -394,7 +374,7 @@ impl Node {
         self.jobs.close();
         self.jobs.wait().await;
         if let Err(error) = self.meta.group.shutdown().await {
-            tracing::warn!(%error, "raft failed to shut down");
+            warn!(%error, "raft failed to shut down");
         }
         let flushed = writer.flush().await;
         let state = Arc::clone(&self.meta.state);
@@ -408,7 +388,7 @@ impl Node {
             }
         };
         if tokio::time::timeout(CLOSE_TIMEOUT, closed).await.is_err() {
-            tracing::warn!(
+            warn!(
                 timeout = ?CLOSE_TIMEOUT,
                 "reads of the metadata are still in progress; its files stay open until they end"
             );

@@ -124,14 +124,6 @@ impl Default for Compaction {
     }
 }
 
-impl Compaction {
-    /// A snapshot after every `entries` entries, whatever their size. For tests.
-    #[cfg(any(test, feature = "test-util"))]
-    pub fn every(entries: u64, keep: u64) -> Self {
-        Self { snapshot_every: entries, log_bytes_min: 0, log_percent_min: 0, keep }
-    }
-}
-
 /// The components a member is built with.
 #[derive(Clone)]
 pub struct Components {

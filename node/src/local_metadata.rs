@@ -32,7 +32,6 @@ use tokio::time::timeout;
 
 use crate::clock_skew::ClockSkew;
 use crate::gateway_session_expiry::Sessions;
-use crate::raft::compaction::Compactor;
 use crate::raft::config::by_heartbeats;
 use crate::raft::{ApplyAnswer, Group, Types, Write, export};
 use crate::store::full_disk::Disk;
@@ -47,7 +46,6 @@ const LEASE_CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 /// Access to the metadata through the raft member in this process. Implements [`MetaStore`] and [`Leases`].
 pub struct LocalMeta {
     pub(crate) group: Group,
-    pub(crate) compactor: Arc<Compactor>,
     pub(crate) state: Arc<StateFile>,
     pub(crate) disk: Arc<Disk>,
     pub(crate) feed: Arc<ChangeFeed>,
@@ -65,7 +63,7 @@ impl LocalMeta {
         if consistency == Consistency::Linearizable {
             self.confirm_leadership(by_heartbeats()).await?;
         }
-        self.state.read().map_err(|error| MetaError::Unavailable(error.to_string()))
+        self.state.read().map_err(unavailable)
     }
 
     /// The gateways that are registered in the cluster (their open sessions), according to this member's local state.
@@ -91,8 +89,7 @@ impl LocalMeta {
             let revision = revision(&view)?;
             Ok::<_, RowsError>((query::run(view.rows(), &query, revision)?, revision))
         };
-        let response =
-            if scans { offload(run).await.map_err(|error| MetaError::Unavailable(error.to_string()))? } else { run() };
+        let response = if scans { offload(run).await.map_err(unavailable)? } else { run() };
         response.map_err(read_error)
     }
 
@@ -117,9 +114,9 @@ impl LocalMeta {
         match timeout(self.quorum_timeout, self.group.ensure_linearizable(option)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => Err(not_leader(&forward)),
-            Ok(Err(RaftError::APIError(_))) => Err(MetaError::Unavailable("the leader reaches no quorum".to_owned())),
-            Ok(Err(error)) => Err(MetaError::Unavailable(error.to_string())),
-            Err(_) => Err(MetaError::Unavailable(self.no_quorum())),
+            Ok(Err(RaftError::APIError(_))) => Err(unavailable("the leader reaches no quorum")),
+            Ok(Err(error)) => Err(unavailable(error)),
+            Err(_) => Err(self.no_quorum()),
         }
     }
 
@@ -140,13 +137,13 @@ impl LocalMeta {
                     _ => return Err(not_leader(&forward)),
                 },
                 // Any error other than a redirect to the leader leaves it unknown whether the write was committed.
-                Err(error) => return Err(MetaError::Unavailable(error.to_string())),
+                Err(error) => return Err(unavailable(error)),
             }
         }
     }
 
-    fn no_quorum(&self) -> String {
-        format!("no response from a quorum within {:?}", self.quorum_timeout)
+    fn no_quorum(&self) -> MetaError {
+        unavailable(format!("no response from a quorum within {:?}", self.quorum_timeout))
     }
 
     fn is_only_voter(&self) -> bool {
@@ -221,15 +218,15 @@ fn by_lease() -> LinearizerOption {
 fn read_error(error: RowsError) -> MetaError {
     let cause = std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default();
     tracing::error!(%error, cause, "failed to read the metadata");
-    if is_unreadable(&error) {
-        MetaError::Unavailable(error.to_string())
-    } else {
-        MetaError::Damaged(error.to_string())
-    }
+    if is_unreadable(&error) { unavailable(error) } else { MetaError::Damaged(error.to_string()) }
+}
+
+fn unavailable(reason: impl std::fmt::Display) -> MetaError {
+    MetaError::Unavailable(reason.to_string())
 }
 
 fn disk_full() -> MetaError {
-    MetaError::Unavailable("the disk of the metadata is full; changes are possible once there is free space".to_owned())
+    unavailable("the disk of the metadata is full; changes are possible once there is free space")
 }
 
 fn not_leader(forward: &ForwardToLeader<Types>) -> MetaError {
@@ -258,7 +255,7 @@ impl MetaStore for LocalMeta {
             result = timeout(self.quorum_timeout, self.write(proposal)) => result,
             () = self.writes_blocked() => return Err(disk_full()),
         };
-        let result = result.map_err(|_| MetaError::Unavailable(self.no_quorum()))??;
+        let result = result.map_err(|_| self.no_quorum())??;
         span.end(None);
         let applied =
             result.0.ok_or_else(|| MetaError::Damaged("raft returned no outcome for a proposal".to_owned()))?;
@@ -334,7 +331,7 @@ impl Leases for LocalMeta {
                     return Ok(true);
                 }
                 if metrics.changed().await.is_err() {
-                    return Err(MetaError::Unavailable("the node has stopped".to_owned()));
+                    return Err(unavailable("the node has stopped"));
                 }
             }
         };

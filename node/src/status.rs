@@ -1,5 +1,8 @@
 //! The status of a member.
 
+use openraft::ServerState;
+pub use roadstead_rpc::pb::admin::v1::NodeRole as Role;
+
 /// The status of a member at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
@@ -37,31 +40,12 @@ pub struct Status {
     pub state_bytes: u64,
 }
 
-/// The role of a member in its group.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
-    /// In no group yet.
-    Waiting,
-    /// Replicates the log and has no vote.
-    Learner,
-    /// Follows a leader, or waits for one.
-    Follower,
-    /// Stands for election.
-    Candidate,
-    /// Leads the group.
-    Leader,
-    /// Has stopped.
-    Stopped,
-}
-
-impl From<openraft::ServerState> for Role {
-    fn from(state: openraft::ServerState) -> Self {
-        match state {
-            openraft::ServerState::Learner => Self::Learner,
-            openraft::ServerState::Follower => Self::Follower,
-            openraft::ServerState::Candidate => Self::Candidate,
-            openraft::ServerState::Leader => Self::Leader,
-            openraft::ServerState::Shutdown => Self::Stopped,
-        }
+pub(crate) fn role_of(state: ServerState) -> Role {
+    match state {
+        ServerState::Learner => Role::Learner,
+        ServerState::Follower => Role::Follower,
+        ServerState::Candidate => Role::Candidate,
+        ServerState::Leader => Role::Leader,
+        ServerState::Shutdown => Role::Stopped,
     }
 }

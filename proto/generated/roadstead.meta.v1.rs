@@ -28,7 +28,7 @@ pub struct Counters {
     #[prost(uint64, tag = "11")]
     pub last_swept_purge: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Group {
     #[prost(uint64, tag = "1")]
     pub id: u64,
@@ -36,8 +36,11 @@ pub struct Group {
     pub path: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub created_at: u64,
+    /// in a row, without the pins, which have a table of their own
+    #[prost(message, repeated, tag = "4")]
+    pub rules: ::prost::alloc::vec::Vec<Rule>,
 }
-#[derive(Clone, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Registry {
     #[prost(uint64, tag = "1")]
     pub id: u64,
@@ -63,8 +66,6 @@ pub struct Registry {
     pub chosen_prefix: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bool, tag = "12")]
     pub official_images: bool,
-    #[prost(message, repeated, tag = "13")]
-    pub rules: ::prost::alloc::vec::Vec<Rule>,
 }
 /// A prefix that a registry has, or has had.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -180,6 +181,9 @@ pub struct Rule {
     pub delay: ::core::option::Option<u64>,
     #[prost(bool, tag = "11")]
     pub strict: bool,
+    /// a name
+    #[prost(string, optional, tag = "12")]
+    pub registry: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpstreamSettings {
@@ -452,14 +456,41 @@ pub struct SeenDigest {
     #[prost(uint64, tag = "2")]
     pub first_seen_at: u64,
 }
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Route {
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Reference {
+    #[prost(oneof = "reference::Kind", tags = "1, 2")]
+    pub kind: ::core::option::Option<reference::Kind>,
+}
+/// Nested message and enum types in `Reference`.
+pub mod reference {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        #[prost(string, tag = "1")]
+        Tag(::prost::alloc::string::String),
+        #[prost(bytes, tag = "2")]
+        Digest(::prost::alloc::vec::Vec<u8>),
+    }
+}
+/// One entry of one upstream's cache.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EntryRef {
     #[prost(uint64, tag = "1")]
     pub upstream: u64,
+    #[prost(string, tag = "2")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub reference: ::core::option::Option<Reference>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Route {
+    #[prost(message, optional, tag = "1")]
+    pub served: ::core::option::Option<EntryRef>,
     #[prost(message, repeated, tag = "2")]
     pub not_here: ::prost::alloc::vec::Vec<Absence>,
     #[prost(uint64, tag = "3")]
     pub routing: u64,
+    #[prost(message, optional, tag = "4")]
+    pub previous: ::core::option::Option<EntryRef>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Absence {
@@ -1145,7 +1176,7 @@ pub struct Proposal {
     pub open_shared_upstreams: bool,
     #[prost(
         oneof = "proposal::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58, 59"
     )]
     pub command: ::core::option::Option<proposal::Command>,
 }
@@ -1261,6 +1292,8 @@ pub mod proposal {
         ReplaceLinks(super::ReplaceLinks),
         #[prost(message, tag = "58")]
         ReleasePrefix(super::ReleasePrefix),
+        #[prost(message, tag = "59")]
+        ChangeRules(super::ChangeRules),
     }
 }
 /// Limits on the size of the configuration, in bytes of the message that carries it.
@@ -1336,7 +1369,7 @@ pub mod create_registry {
     }
 }
 /// Absent fields stay unchanged.
-#[derive(Clone, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateRegistry {
     #[prost(uint64, tag = "1")]
     pub id: u64,
@@ -1353,15 +1386,19 @@ pub struct UpdateRegistry {
     pub prefix: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bool, optional, tag = "7")]
     pub official_images: ::core::option::Option<bool>,
-    #[prost(message, optional, tag = "8")]
-    pub rules: ::core::option::Option<RegistryRules>,
-    #[prost(message, optional, tag = "9")]
-    pub if_rules: ::core::option::Option<RegistryRules>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct RegistryRules {
-    #[prost(message, repeated, tag = "1")]
+pub struct ChangeRules {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    /// all rules, and the new or changed pins
+    #[prost(message, repeated, tag = "2")]
     pub rules: ::prost::alloc::vec::Vec<Rule>,
+    #[prost(message, repeated, tag = "3")]
+    pub unpinned: ::prost::alloc::vec::Vec<Rule>,
+    /// the current rules, without the pins
+    #[prost(message, repeated, tag = "4")]
+    pub if_rules: ::prost::alloc::vec::Vec<Rule>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleasePrefix {
@@ -1457,31 +1494,6 @@ pub struct DeleteLink {
 pub struct PurgeUpstream {
     #[prost(uint64, tag = "1")]
     pub id: u64,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Reference {
-    #[prost(oneof = "reference::Kind", tags = "1, 2")]
-    pub kind: ::core::option::Option<reference::Kind>,
-}
-/// Nested message and enum types in `Reference`.
-pub mod reference {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
-    pub enum Kind {
-        #[prost(string, tag = "1")]
-        Tag(::prost::alloc::string::String),
-        #[prost(bytes, tag = "2")]
-        Digest(::prost::alloc::vec::Vec<u8>),
-    }
-}
-/// One entry of one upstream's cache.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct EntryRef {
-    #[prost(uint64, tag = "1")]
-    pub upstream: u64,
-    #[prost(string, tag = "2")]
-    pub repository: ::prost::alloc::string::String,
-    #[prost(message, optional, tag = "3")]
-    pub reference: ::core::option::Option<Reference>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PurgeEntry {
@@ -1948,7 +1960,7 @@ pub mod read_request {
         #[prost(message, tag = "2")]
         Configuration(super::AllQuery),
         #[prost(message, tag = "3")]
-        Tag(super::TagQuery),
+        Route(super::TagQuery),
         #[prost(message, tag = "4")]
         TagEntry(super::TagEntryQuery),
         #[prost(message, tag = "5")]
@@ -2036,7 +2048,7 @@ pub mod query_response {
         #[prost(message, tag = "1")]
         Configuration(super::Configuration),
         #[prost(message, tag = "2")]
-        Tag(super::TagView),
+        Route(super::RouteView),
         #[prost(message, tag = "3")]
         TagEntry(super::TagEntryView),
         #[prost(message, tag = "4")]
@@ -2106,11 +2118,9 @@ pub struct TagQuery {
     pub tag: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct TagView {
+pub struct RouteView {
     #[prost(message, optional, tag = "1")]
     pub route: ::core::option::Option<Route>,
-    #[prost(message, optional, tag = "2")]
-    pub entry: ::core::option::Option<TagEntry>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TagEntryQuery {
@@ -2134,6 +2144,7 @@ pub struct DigestTagsQuery {
     pub upstreams: ::prost::alloc::vec::Vec<u64>,
     #[prost(string, tag = "2")]
     pub repository: ::prost::alloc::string::String,
+    /// empty: all digests of the newest tags
     #[prost(bytes = "vec", tag = "3")]
     pub digest: ::prost::alloc::vec::Vec<u8>,
 }

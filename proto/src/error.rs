@@ -32,15 +32,6 @@ pub enum ErrorCode {
 impl ErrorCode {
     /// Whether the same request may succeed later without any other change.
     pub fn is_retryable(self) -> bool {
-        match self {
-            Self::Unavailable | Self::DeadlineExceeded | Self::NotLeader | Self::ResourceExhausted => true,
-            Self::InvalidArgument
-            | Self::NotFound
-            | Self::Unauthenticated
-            | Self::PermissionDenied
-            | Self::FailedPrecondition
-            | Self::DataLoss
-            | Self::Internal => false,
-        }
+        matches!(self, Self::Unavailable | Self::DeadlineExceeded | Self::NotLeader | Self::ResourceExhausted)
     }
 }

@@ -9,7 +9,7 @@ use std::str::FromStr;
 use crate::configuration::prefix::BY_NUMBER;
 use crate::configuration::registry::RegistryId;
 use crate::image::name::{Reference, RepositoryName, Tag};
-use crate::image::namespace::Namespace;
+use crate::image::namespace::{HUB, Namespace};
 
 /// The options that take no value, in `docker pull`, `docker run` and similar commands. The word after any other option
 /// is treated as its value, which may be a password.
@@ -119,6 +119,14 @@ impl FromStr for ImageReference {
 }
 
 impl ImageReference {
+    /// The repository, after its host if the reference has one. Docker Hub is written as in full names.
+    pub fn name(&self) -> String {
+        match &self.namespace {
+            Some(host) => format!("{}/{}", if host.is_docker_hub() { HUB } else { host.as_str() }, self.repository),
+            None => self.repository.to_string(),
+        }
+    }
+
     /// The tag or digest of the reference, or the tag `latest` if it has neither.
     pub fn reference_or_latest(&self) -> Reference {
         let latest = || Reference::Tag("latest".parse::<Tag>().expect("it is a tag"));

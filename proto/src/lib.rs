@@ -4,6 +4,28 @@
 //! This crate defines the syntax and the defaults of values. The logic that applies commands to the metadata is in
 //! `roadstead_state`.
 
+/// Implements `Display` for a validated text, with its `as_str`.
+macro_rules! display_as_str {
+    ($type:ty) => {
+        impl std::fmt::Display for $type {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str(self.as_str())
+            }
+        }
+    };
+}
+
+/// Implements `Debug` for a validated text: its `as_str` in quotes, without the name of the type.
+macro_rules! debug_as_str {
+    ($type:ty) => {
+        impl std::fmt::Debug for $type {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                write!(f, "{:?}", self.as_str())
+            }
+        }
+    };
+}
+
 pub mod cache;
 pub mod certificate_expiry;
 pub mod clock;

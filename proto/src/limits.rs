@@ -37,8 +37,10 @@ pub const CONFIGURATION_MAX: u64 = RPC_MESSAGE_MAX as u64 / 4;
 pub const PATTERN_MAX: usize = 255;
 /// Most allow and deny rules for images that one upstream may have. Each is evaluated on every pull.
 pub const RULES_MAX: usize = 50;
-/// Most image rules (such as allow, deny or pin) that one virtual registry may have. Each is evaluated on every pull.
-pub const REGISTRY_RULES_MAX: usize = 128;
+/// Most rules that one group may have, without its pins. Each is evaluated on every pull.
+pub const GROUP_RULES_MAX: usize = 128;
+/// Most repositories that may replace one repository. A request by digest searches all of them.
+pub const REPLACEMENTS_MAX: usize = 7;
 /// Longest delay that a cooldown rule may have. When a tag moves to a new digest, such a rule keeps serving the old
 /// digest for that delay. So the earlier digests of each tag must be remembered for this long.
 pub const COOLDOWN_MAX: Duration = Duration::from_hours(30 * 24);
@@ -73,7 +75,7 @@ pub const LAST_USED_ROWS_PER_REPORT: usize = 20_000;
 /// at most.
 pub const SIGNING_KEY_KEPT: Duration = Duration::from_hours(24);
 /// Most rows that one listing or search of cache entries examines. This bounds the time of a search that finds nothing.
-/// Nobody pages through that many entries by hand; GitLab's own limit is 50,000.
+/// That is more than a person pages through; GitLab's own limit is 50,000.
 pub const ENTRIES_SCAN_MAX: usize = 100_000;
 
 /// Most rows that the per-image statistics may add per day. There is one row of about 150 bytes for each combination of

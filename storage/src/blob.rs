@@ -13,7 +13,7 @@ use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::time::Timestamp;
 
-use crate::error::{BodyError, Operation, Rejection, StorageError};
+use crate::error::{BodyError, Operation, Rejection, Result, StorageError};
 use crate::local_files::temp_file::TempFile;
 
 /// Most bytes in one item of a [`BlobStream`]. A consumer that is blocked on its socket holds one item, so memory use
@@ -21,7 +21,7 @@ use crate::local_files::temp_file::TempFile;
 pub const ITEM_MAX_BYTES: usize = 256 * 1024;
 
 /// Verified bytes in order. The stream ends after an error.
-pub type BlobStream = BoxStream<'static, Result<Bytes, StorageError>>;
+pub type BlobStream = BoxStream<'static, Result<Bytes>>;
 
 /// The body of an object that is being stored.
 pub type BodyStream = BoxStream<'static, Result<Bytes, BodyError>>;
@@ -37,7 +37,7 @@ pub type BodyStream = BoxStream<'static, Result<Bytes, BodyError>>;
 #[async_trait]
 pub trait BlobStore: fmt::Debug + Send + Sync + 'static {
     /// Returns the size of a committed object.
-    async fn stat(&self, key: &ObjectKey) -> Result<ObjectStat, StorageError>;
+    async fn stat(&self, key: &ObjectKey) -> Result<ObjectStat>;
 
     /// Reads `range` (half-open) of an object of `size` bytes, in non-empty items of at most [`ITEM_MAX_BYTES`].
     ///
@@ -46,11 +46,11 @@ pub trait BlobStore: fmt::Debug + Send + Sync + 'static {
     /// empty range only checks that the object exists.
     ///
     /// [`BlobLocation::size`]: roadstead_proto::cache::entry::BlobLocation::size
-    async fn get(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream, StorageError>;
+    async fn get(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream>;
 
     /// Like [`BlobStore::get`], but always reads from the directory or bucket, and leaves the caches unchanged. Used to
     /// find damaged objects.
-    async fn get_uncached(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream, StorageError> {
+    async fn get_uncached(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream> {
         self.get(key, size, range).await
     }
 
@@ -66,52 +66,52 @@ pub trait BlobStore: fmt::Debug + Send + Sync + 'static {
     /// The producer of the body verifies its digest. If the body ends in an error, nothing is stored. The same holds,
     /// after a short delay, if the future is dropped. A key has one writer at a time: a second put of it in this process
     /// waits for the first, including its clean-up.
-    async fn put(&self, key: &ObjectKey, body: PutBody) -> Result<ObjectStat, StorageError>;
+    async fn put(&self, key: &ObjectKey, body: PutBody) -> Result<ObjectStat>;
 
     /// Creates a temporary file for the content of `key` in the store's own directory, so that it can become the object
     /// without being copied. Returns `None` if the store is not a directory; then use [`BlobStore::put`].
     ///
     /// A key has one writer at a time: this waits for another put of it in this process.
-    async fn create_temp_file(&self, key: &ObjectKey) -> Result<Option<TempFile>, StorageError> {
+    async fn create_temp_file(&self, key: &ObjectKey) -> Result<Option<TempFile>> {
         let _ = key;
         Ok(None)
     }
 
     /// Commits a temporary file as an object, which is visible and durable after `Ok`. The caller must have verified the
     /// written bytes against the digest, as for [`PutBody::verified`]. After an error nothing is stored.
-    async fn commit(&self, temp_file: TempFile) -> Result<ObjectStat, StorageError> {
+    async fn commit(&self, temp_file: TempFile) -> Result<ObjectStat> {
         Err(StorageError::Rejected { operation: Operation::Put, source: Rejection::ForeignTempFile(*temp_file.key()) })
     }
 
     /// Removes the object. Returns `Ok` if it does not exist. Reads in progress may succeed or fail.
-    async fn delete(&self, key: &ObjectKey) -> Result<(), StorageError>;
+    async fn delete(&self, key: &ObjectKey) -> Result<()>;
 
     /// Lists the objects within `scope`, in no particular order. Objects that are created or removed meanwhile may or
     /// may not appear.
-    fn list(&self, scope: ListingScope) -> BoxStream<'static, Result<ListedObject, StorageError>>;
+    fn list(&self, scope: ListingScope) -> BoxStream<'static, Result<ListedObject>>;
 
     /// Aborts the unfinished multipart uploads that began before `begun_before`, and returns their number. Also removes
     /// other incomplete files of that age, without counting them.
     ///
     /// A gateway that is killed leaves such uploads, and a bucket charges for their parts until they are aborted.
     /// Returns 0 if the store cleans them up itself.
-    async fn abort_uploads(&self, begun_before: Timestamp) -> Result<u64, StorageError> {
+    async fn abort_uploads(&self, begun_before: Timestamp) -> Result<u64> {
         let _ = begun_before;
         Ok(0)
     }
 
     /// The current time by the clock of the bucket. `None` for a directory, which has the clock of this machine.
-    async fn time(&self) -> Result<Option<Timestamp>, StorageError> {
+    async fn time(&self) -> Result<Option<Timestamp>> {
         Ok(None)
     }
 
     /// Returns a URL by which any client can read this object directly from the store until `ttl` has passed, or `None`
     /// if the store has no such URLs. Does not check that the object exists. The bytes are not verified on the way, so
     /// redirect only clients that check the digest themselves.
-    async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>, StorageError>;
+    async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>>;
 
     /// Checks that the directory or bucket is reachable and writable now. For readiness checks: cheap, but not free.
-    async fn probe(&self) -> Result<(), StorageError>;
+    async fn probe(&self) -> Result<()>;
 }
 
 /// Properties of an object that are known without reading it.
@@ -208,15 +208,9 @@ impl PutBody {
     }
 }
 
-impl fmt::Debug for PutBody {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PutBody").field("size", &self.size).finish_non_exhaustive()
-    }
-}
-
 /// Checks that `range` is within an object of `size` bytes. All implementations use it, so that they return the same
 /// error.
-pub(crate) fn check_range(size: u64, range: &Range<u64>) -> Result<(), StorageError> {
+pub(crate) fn check_range(size: u64, range: &Range<u64>) -> Result<()> {
     if range.start <= range.end && range.end <= size {
         return Ok(());
     }

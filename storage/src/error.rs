@@ -6,6 +6,7 @@
 //! Only `NotFound` and `Corrupt` mean that the object is lost. During an outage, a pull gets its content from the
 //! upstream, but the stored object is used again afterwards.
 
+use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 
@@ -14,11 +15,14 @@ use roadstead_proto::image::digest::DigestMismatch;
 
 use crate::checksums::ChecksumsError;
 
+/// The result of a storage operation.
+pub type Result<T, E = StorageError> = std::result::Result<T, E>;
+
 /// An underlying error. It is shared, because one failed load is reported to all its waiters.
-pub type Cause = Arc<dyn std::error::Error + Send + Sync>;
+pub type Cause = Arc<dyn Error + Send + Sync>;
 
 /// The error of the stream that supplies the content of a `put`, for example a failed download.
-pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
+pub type BodyError = Box<dyn Error + Send + Sync>;
 
 /// Why an operation failed.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -200,10 +204,7 @@ impl StorageError {
         Self::Corrupt { key: *key, source: damage.into() }
     }
 
-    pub(crate) fn unavailable(
-        operation: Operation,
-        cause: impl Into<Box<dyn std::error::Error + Send + Sync>>,
-    ) -> Self {
+    pub(crate) fn unavailable(operation: Operation, cause: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         Self::Unavailable { operation, source: Arc::from(cause.into()) }
     }
 
@@ -218,21 +219,19 @@ impl StorageError {
 }
 
 /// An error and its causes, from the outermost to the innermost.
-pub(crate) fn error_chain<'a>(
-    error: &'a (dyn std::error::Error + 'static),
-) -> impl Iterator<Item = &'a (dyn std::error::Error + 'static)> {
+pub fn error_chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     std::iter::successors(Some(error), |&error| error.source())
 }
 
 /// Formats an error and its causes in one line. Causes that an outer error has already printed are left out.
-pub fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
+pub fn with_causes(error: &(dyn Error + 'static)) -> String {
     let causes = error_chain(error).skip(1).map(ToString::to_string);
     causes.fold(error.to_string(), |text, cause| if text.contains(&cause) { text } else { format!("{text}: {cause}") })
 }
 
 /// Finds a `DigestMismatch` anywhere in an error's chain of causes. It also looks for `Box<DigestMismatch>`, because
 /// `?` boxes an already boxed error a second time.
-fn find_mismatch(error: &(dyn std::error::Error + 'static)) -> Option<Box<DigestMismatch>> {
+fn find_mismatch(error: &(dyn Error + 'static)) -> Option<Box<DigestMismatch>> {
     error_chain(error).find_map(|error| match error.downcast_ref::<DigestMismatch>() {
         Some(mismatch) => Some(Box::new(*mismatch)),
         None => error.downcast_ref::<Box<DigestMismatch>>().cloned(),

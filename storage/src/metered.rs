@@ -19,7 +19,7 @@ use roadstead_proto::trace::{Span, SpanKind};
 use tokio::time::Instant;
 
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
-use crate::error::{Operation, StorageError};
+use crate::error::{Operation, Result};
 use crate::local_files::temp_file::TempFile;
 use crate::metrics::{Outcome, TierMetrics};
 
@@ -51,11 +51,7 @@ impl MeteredStore {
         }
     }
 
-    async fn measure<T>(
-        &self,
-        operation: Operation,
-        work: impl Future<Output = Result<T, StorageError>> + Send,
-    ) -> Result<T, StorageError> {
+    async fn measure<T>(&self, operation: Operation, work: impl Future<Output = Result<T>> + Send) -> Result<T> {
         let mut running = self.begin(operation);
         let result = work.await;
         running.record_duration();
@@ -63,35 +59,27 @@ impl MeteredStore {
         result
     }
 
-    async fn measure_read(
-        &self,
-        read: impl Future<Output = Result<BlobStream, StorageError>> + Send,
-    ) -> Result<BlobStream, StorageError> {
+    async fn measure_read(&self, read: impl Future<Output = Result<BlobStream>> + Send) -> Result<BlobStream> {
         let mut running = self.begin(Operation::Get);
         let result = read.await;
         running.record_duration();
-        match result {
-            Ok(stream) => Ok(CountedStream { stream, running }.boxed()),
-            Err(error) => {
-                running.set_outcome::<()>(&Err(error.clone()));
-                Err(error)
-            }
-        }
+        let stream = result.inspect_err(|error| running.outcome = Outcome::Failed(error.kind()))?;
+        Ok(CountedStream { stream, running, bytes_of: Bytes::len }.boxed())
     }
 }
 
 #[deny(clippy::missing_trait_methods, reason = "a default method would bypass the inner store")]
 #[async_trait]
 impl BlobStore for MeteredStore {
-    async fn stat(&self, key: &ObjectKey) -> Result<ObjectStat, StorageError> {
+    async fn stat(&self, key: &ObjectKey) -> Result<ObjectStat> {
         self.measure(Operation::Stat, self.inner.stat(key)).await
     }
 
-    async fn get(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream, StorageError> {
+    async fn get(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream> {
         self.measure_read(self.inner.get(key, size, range)).await
     }
 
-    async fn get_uncached(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream, StorageError> {
+    async fn get_uncached(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream> {
         self.measure_read(self.inner.get_uncached(key, size, range)).await
     }
 
@@ -99,7 +87,7 @@ impl BlobStore for MeteredStore {
         self.inner.reads_from_disk(key, at)
     }
 
-    async fn put(&self, key: &ObjectKey, body: PutBody) -> Result<ObjectStat, StorageError> {
+    async fn put(&self, key: &ObjectKey, body: PutBody) -> Result<ObjectStat> {
         let mut running = self.begin(Operation::Put);
         let received = Arc::new(AtomicU64::new(0));
         let result = self.inner.put(key, count_bytes(body, Arc::clone(&received))).await;
@@ -109,12 +97,12 @@ impl BlobStore for MeteredStore {
         result
     }
 
-    async fn create_temp_file(&self, key: &ObjectKey) -> Result<Option<TempFile>, StorageError> {
+    async fn create_temp_file(&self, key: &ObjectKey) -> Result<Option<TempFile>> {
         self.inner.create_temp_file(key).await
     }
 
     /// The metrics count a commit as a `put`, because both store one object.
-    async fn commit(&self, temp_file: TempFile) -> Result<ObjectStat, StorageError> {
+    async fn commit(&self, temp_file: TempFile) -> Result<ObjectStat> {
         let mut running = self.begin(Operation::Put);
         running.bytes = temp_file.len();
         let result = self.inner.commit(temp_file).await;
@@ -123,27 +111,27 @@ impl BlobStore for MeteredStore {
         result
     }
 
-    async fn delete(&self, key: &ObjectKey) -> Result<(), StorageError> {
+    async fn delete(&self, key: &ObjectKey) -> Result<()> {
         self.measure(Operation::Delete, self.inner.delete(key)).await
     }
 
-    fn list(&self, scope: ListingScope) -> BoxStream<'static, Result<ListedObject, StorageError>> {
-        CountedStream { stream: self.inner.list(scope), running: self.begin(Operation::List) }.boxed()
+    fn list(&self, scope: ListingScope) -> BoxStream<'static, Result<ListedObject>> {
+        CountedStream { stream: self.inner.list(scope), running: self.begin(Operation::List), bytes_of: |_| 0 }.boxed()
     }
 
-    async fn abort_uploads(&self, begun_before: Timestamp) -> Result<u64, StorageError> {
+    async fn abort_uploads(&self, begun_before: Timestamp) -> Result<u64> {
         self.inner.abort_uploads(begun_before).await
     }
 
-    async fn time(&self) -> Result<Option<Timestamp>, StorageError> {
+    async fn time(&self) -> Result<Option<Timestamp>> {
         self.inner.time().await
     }
 
-    async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>, StorageError> {
+    async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>> {
         self.measure(Operation::Presign, self.inner.presign(key, ttl)).await
     }
 
-    async fn probe(&self) -> Result<(), StorageError> {
+    async fn probe(&self) -> Result<()> {
         self.measure(Operation::Probe, self.inner.probe()).await
     }
 }
@@ -174,7 +162,7 @@ impl MeteredOperation {
         self.metrics.record_duration(self.operation, self.started_at.elapsed());
     }
 
-    fn set_outcome<T>(&mut self, result: &Result<T, StorageError>) {
+    fn set_outcome<T>(&mut self, result: &Result<T>) {
         self.outcome = match result {
             Ok(_) => Outcome::Ok,
             Err(error) => Outcome::Failed(error.kind()),
@@ -197,38 +185,23 @@ impl Drop for MeteredOperation {
 
 /// A stream that updates the metrics of its operation.
 struct CountedStream<T> {
-    stream: BoxStream<'static, Result<T, StorageError>>,
+    stream: BoxStream<'static, Result<T>>,
     running: MeteredOperation,
+    /// The bytes that an item counts as transferred. Listing entries count as none.
+    bytes_of: fn(&T) -> usize,
 }
 
-impl<T: MeasuredBody> Stream for CountedStream<T> {
-    type Item = Result<T, StorageError>;
+impl<T> Stream for CountedStream<T> {
+    type Item = Result<T>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let item = self.stream.poll_next_unpin(cx);
         match &item {
-            Poll::Ready(Some(Ok(item))) => self.running.bytes += item.weight(),
+            Poll::Ready(Some(Ok(item))) => self.running.bytes += (self.bytes_of)(item) as u64,
             Poll::Ready(Some(result @ Err(_))) => self.running.set_outcome(result),
             Poll::Ready(None) if self.running.outcome == Outcome::Cancelled => self.running.outcome = Outcome::Ok,
             Poll::Ready(None) | Poll::Pending => {}
         }
         item
-    }
-}
-
-trait MeasuredBody {
-    fn weight(&self) -> u64;
-}
-
-impl MeasuredBody for Bytes {
-    fn weight(&self) -> u64 {
-        self.len() as u64
-    }
-}
-
-impl MeasuredBody for ListedObject {
-    /// Listing entries do not count as transferred bytes.
-    fn weight(&self) -> u64 {
-        0
     }
 }

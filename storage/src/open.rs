@@ -19,7 +19,7 @@ use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 use opentelemetry::metrics::Meter;
 use roadstead_proto::limits;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use crate::blob::BlobStore;
@@ -34,7 +34,7 @@ use crate::local_files::free_space::FreeSpaceFloor;
 use crate::memory_tier::{Memory, TieredStore};
 use crate::metered::MeteredStore;
 use crate::metrics::{observe_capabilities, observe_checksums};
-use crate::object::{self, ClusterObjects, ObjectTier, Segments};
+use crate::object::{BackendError, ClusterObjects, ObjectTier, Options, Segments, without_object};
 
 /// How long a start waits for the checks of a bucket. They continue in the background.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
@@ -47,7 +47,7 @@ pub enum OpenError {
     Config(#[from] ConfigError),
     /// The local directory could not be opened.
     #[error(transparent)]
-    Backend(#[from] object::BackendError),
+    Backend(#[from] BackendError),
     /// The bucket could not be opened.
     #[error("{bucket} cannot be used")]
     Cloud {
@@ -65,7 +65,7 @@ pub enum CloudError {
     Client(#[from] ClientError),
     /// The bucket does not exist, refuses requests, or has another layout.
     #[error(transparent)]
-    Open(#[from] object::BackendError),
+    Open(#[from] BackendError),
     /// The bucket lacks a required operation.
     #[error(transparent)]
     Unusable(#[from] UnusableStore),
@@ -74,8 +74,8 @@ pub enum CloudError {
 impl CloudError {
     /// Whether a request failed because the bucket is unavailable, and not because it refused the request.
     fn is_unavailable(&self) -> bool {
-        let (Self::Open(object::BackendError::Store(error))
-        | Self::Unusable(UnusableStore::Failed { source: error, .. })) = self
+        let (Self::Open(BackendError::Store(error)) | Self::Unusable(UnusableStore::Failed { source: error, .. })) =
+            self
         else {
             return false;
         };
@@ -114,12 +114,12 @@ async fn open_backend(config: &Config, keys: &ChecksumKeys, meter: &Meter) -> Re
     match &config.backend {
         Backend::Local { path } => {
             let min_free_bytes = config.min_free_bytes;
-            let options = object::Options { min_free_bytes, ..object::Options::local(upload_bytes, checksum_bytes) };
+            let options = Options { min_free_bytes, ..Options::local(upload_bytes, checksum_bytes) };
             let objects = ObjectTier::open_local(path, keys, options).await?;
             Ok(stack(objects, config, meter).await)
         }
         Backend::Cloud(cloud) => {
-            let options = object::Options::cloud(upload_bytes, checksum_bytes);
+            let options = Options::cloud(upload_bytes, checksum_bytes);
             let opened = open_bucket(cloud, keys, options, meter).await;
             let (objects, capabilities) =
                 opened.map_err(|source| OpenError::Cloud { bucket: cloud.to_string(), source: Box::new(source) })?;
@@ -133,10 +133,8 @@ async fn open_backend(config: &Config, keys: &ChecksumKeys, meter: &Meter) -> Re
 ///
 /// The store gets no caches. A blob that is read from it is copied to this region's store, which has its own caches.
 pub fn open_for_reading(cloud: &Cloud, keys: &ChecksumKeys, meter: &Meter) -> Result<Arc<dyn BlobStore>, OpenError> {
-    Ok(region_stack(
-        ObjectTier::for_reading(connect(cloud)?, keys, object::Options::cloud(0, CHECKSUM_MEMORY_MIN)),
-        meter,
-    ))
+    let objects = ObjectTier::for_reading(connect(cloud)?, keys, Options::cloud(0, CHECKSUM_MEMORY_MIN));
+    Ok(Arc::new(MeteredStore::new(Arc::new(objects), "region", meter)))
 }
 
 /// Opens a store to read its backups. Writes nothing, so it needs only read credentials.
@@ -144,21 +142,16 @@ pub fn open_backups(backend: &Backend, keys: &ChecksumKeys) -> Result<ClusterObj
     let store: Arc<dyn ObjectStore> = match backend {
         Backend::Local { path } => Arc::new(
             LocalFileSystem::new_with_prefix(path)
-                .map_err(|error| object::BackendError::Store(object::without_object(Operation::List, error)))?,
+                .map_err(|error| BackendError::Store(without_object(Operation::List, error)))?,
         ),
         Backend::Cloud(cloud) => connect(cloud)?,
     };
-    Ok(ObjectTier::for_reading(store, keys, object::Options::cloud(0, CHECKSUM_MEMORY_MIN)).cluster_objects())
+    Ok(ObjectTier::for_reading(store, keys, Options::cloud(0, CHECKSUM_MEMORY_MIN)).cluster_objects())
 }
 
 fn connect(cloud: &Cloud) -> Result<Arc<dyn ObjectStore>, OpenError> {
     let failed = |error: ClientError| OpenError::Cloud { bucket: cloud.to_string(), source: Box::new(error.into()) };
     Ok(credentials_and_retries::connect(cloud).map_err(failed)?.bucket.objects)
-}
-
-/// Wraps the bucket of another region with metrics. It gets no caches.
-fn region_stack(objects: ObjectTier, meter: &Meter) -> Arc<dyn BlobStore> {
-    Arc::new(MeteredStore::new(Arc::new(objects), "region", meter))
 }
 
 /// Opens a bucket, and checks its format version and capabilities. Fails if the checks show a wrong setting or an
@@ -167,7 +160,7 @@ fn region_stack(objects: ObjectTier, meter: &Meter) -> Arc<dyn BlobStore> {
 async fn open_bucket(
     cloud: &Cloud,
     keys: &ChecksumKeys,
-    options: object::Options,
+    options: Options,
     meter: &Meter,
 ) -> Result<(ObjectTier, Option<Capabilities>), CloudError> {
     let client = credentials_and_retries::connect(cloud)?;
@@ -175,7 +168,7 @@ async fn open_bucket(
     let bucket = cloud.to_string();
     let http = credentials_and_retries::plain_http(cloud)?;
     let check = BucketCheck { bucket, client, http, keys: keys.clone(), options, meter: meter.clone() };
-    let cause = match tokio::time::timeout(CHECK_TIMEOUT, check.run(&check.client)).await {
+    let cause = match timeout(CHECK_TIMEOUT, check.run(&check.client)).await {
         Ok(Ok(capabilities)) => return Ok((objects, Some(capabilities))),
         Ok(Err(error)) if error.is_unavailable() && check.client.breaker.has_failed() => with_causes(&error),
         Ok(Err(error)) => return Err(error),
@@ -198,7 +191,7 @@ struct BucketCheck {
     client: Client,
     http: reqwest::Client,
     keys: ChecksumKeys,
-    options: object::Options,
+    options: Options,
     meter: Meter,
 }
 
@@ -231,7 +224,7 @@ impl BucketCheck {
             // If only the single request for the format version failed, it is retried soon. The capability tests take
             // about ten requests, so they are retried after a longer pause.
             let is_first_request = matches!(error, CloudError::Open(_));
-            tokio::time::sleep(if is_first_request { BUCKET_PROBE_EVERY } else { limits::BUCKET_RETRY_PAUSE }).await;
+            sleep(if is_first_request { BUCKET_PROBE_EVERY } else { limits::BUCKET_RETRY_PAUSE }).await;
         };
         if capabilities.signed_urls != CapabilityAnswer::Yes {
             objects.stop_signing();

@@ -21,7 +21,8 @@ def add_host(address, name):
 
 def test_no_pull_fails_in_an_upgrade_a_rollback_a_lost_leader_and_scaling(directory):
     closed = {"name": "closed", "prefix": "no", "upstreams": ["hub"]}
-    values = {"registries": [{"name": "default", "upstreams": ["hub"]}, closed | {"rules": []}], "gateways": {"minReplicas": 2}}
+    registries = [{"name": "default", "upstreams": ["hub"]}, closed]
+    values = {"registries": registries, "groups": [{"path": "default", "rules": []}], "gateways": {"minReplicas": 2}}
     with bucket_and_upstream(directory), Release(directory, values) as release:
         # The first installation is wrong, and an upgrade corrects it.
         release.with_values("install", {"image": {"repository": "localhost/mistyped"}})
@@ -34,7 +35,7 @@ def test_no_pull_fails_in_an_upgrade_a_rollback_a_lost_leader_and_scaling(direct
         with loop_of_pulls(url, token):
             # All pods restart, an upstream moves and a rule is added.
             add_host(MACHINE, "moved.example")
-            rules = {"registries": [values["registries"][0], closed | {"rules": [{"effect": "deny", "image": "**"}]}]}
+            rules = {"groups": [{"path": "default", "rules": [{"effect": "deny", "image": "**", "registry": "closed"}]}]}
             moved = {"config": {"upstream": [UPSTREAM | {"url": "http://moved.example:5000"}]}}
             release.upgrade(rules | moved | {"nodes": {"podAnnotations": {"version": "2"}}})
             assert "moved.example" in upstream_url() and pull(url, token, "no").startswith("403")

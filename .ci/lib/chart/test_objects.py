@@ -26,6 +26,7 @@ EVERYTHING = {
         "upstream_connection": [{"host": "quay.io", "http": "1.1", "client_certificate_groups": [2]}],
     },
     "registries": [{"name": "default", "upstreams": ["quay"]}, {"name": "ci", "upstreams": ["quay"]}],
+    "groups": [{"path": "default", "rules": [{"effect": "cooldown", "image": "docker.io/**", "delay": "3d", "registry": "ci"}]}],
     "prune": True,
     "machines": {"mirrors": ["docker.io"]},
     "service": {"type": "NodePort", "clusterIP": "10.96.0.80", "nodePort": 30080},
@@ -247,6 +248,8 @@ def test_wrong_values_are_refused_with_a_clear_message(_):
         ({"config": {"blob_memory": 1024}}, "/config/blob_memory"),
         ({"config": {"drain_timeout": "1h 30m"}}, "/config/drain_timeout"),
         (BUCKET | {"registries": [{"name": "ci", "upstreams": ["quay"]}]}, "of the registry `default` too"),
+        (BUCKET | {"registries": [{"name": "default", "rules": []}]}, "'rules' not allowed"),
+        (BUCKET | {"groups": [{"rules": []}]}, "/groups/0"),
         ({}, "set exactly one place for blobs"),
         (BUCKET | SHARED_DIRECTORY, "set exactly one place for blobs"),
         (BUCKET | {"ingress": {"enabled": True}}, "set host"),
@@ -266,6 +269,7 @@ def test_wrong_values_are_refused_with_a_clear_message(_):
         (SECOND_REGION | {"join": {"nodes": ["node.example"]}}, "/join/nodes/0"),
         (SECOND_REGION | {"nodes": {}}, "set nodes.replicas to 0"),
         (SECOND_REGION | {"nodes": {"replicas": 1}}, "the leader connects to the learner"),
+        (SECOND_REGION | {"groups": [{"path": "default"}]}, "they belong to the first release"),
         (SECOND_REGION | BUCKET, "set config.cluster.region"),
         (SECOND_REGION | {"existingSecret": ""}, "the same secret key"),
         (SECOND_REGION | {"certManager": True}, "two sources"),
@@ -295,6 +299,12 @@ def test_the_default_registry_gets_the_upstreams_that_no_other_lists(_):
     assert declared["upstream"] == documented("declared")["config"]["upstream"]
     # The first start links all of these to the default registry.
     assert [upstream["name"] for upstream in gateway_toml(objects)["upstream"]] == ["hub", "quay"]
+
+
+def test_the_rules_of_groups_are_declared_also_without_registries_and_upstreams(_):
+    for values in (EVERYTHING, BUCKET | {"groups": EVERYTHING["groups"]}):
+        declared = tomllib.loads(render(values)["ConfigMap", "roadstead-declared"]["data"]["declared.toml"])
+        assert declared["group"] == values["groups"]
 
 
 def test_sizes_are_those_of_the_program(directory):

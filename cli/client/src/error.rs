@@ -10,15 +10,21 @@ use roadstead_proto::configuration::rule::RuleTextError;
 use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::text::shell_word;
 
+use crate::output::CommandOutput;
 use crate::password;
+
+/// The result of a command, or of one of its steps.
+pub(crate) type Result<T = CommandOutput, E = ClientError> = std::result::Result<T, E>;
 
 #[derive(Debug, thiserror::Error)]
 pub enum InputError {
     #[error(transparent)]
     Password(#[from] password::PasswordError),
-    /// Wraps the error type of a single command. Each such type is defined in its command's module.
-    #[error(transparent)]
-    Command(Box<dyn std::error::Error + Send + Sync>),
+    #[error("cannot read {}", path.display())]
+    Read { path: PathBuf, source: std::io::Error },
+    /// The file of `apply` is invalid.
+    #[error("{}: {reason}", path.display())]
+    Declaration { path: PathBuf, reason: String },
     /// An `update` command was run without any flag that changes a setting.
     #[error("no change is given; see `roadstead {0} --help`")]
     NoChange(&'static str),
@@ -103,12 +109,18 @@ pub enum ClientError {
          it is with `roadstead upstream link {word}`", word = shell_word(.0)
     )]
     DuplicateUpstream(String, String),
-    #[error("the new upstream would never be asked: {0}. A second upstream for that host needs --owns")]
-    NeverAsked(String),
+    #[error(
+        "nothing was added, because {0}. Confirm that with --yes, or limit the upstream first (--host-only, --owns)"
+    )]
+    ChangesPulls(String),
+    #[error("the rule was not added. {0} Correct the rule, or confirm it with --yes")]
+    DoubtfulRule(String),
     #[error("{0} answers only with an account; add --username and --password-file")]
     NeedsAccount(&'static str),
-    #[error("the registry has no rule {0}; see `roadstead rule list`")]
-    NoRule(usize),
+    #[error("the group has no rule `{0}`; see `roadstead rule list`")]
+    NoRule(String),
+    #[error("the rule recommends no image; name the replacement with --instead")]
+    NoReplacement,
     #[error("not cached: {0}; `roadstead image list` shows what is")]
     NotCached(String),
     #[error("not cached at the upstreams of the token's group: {0}")]

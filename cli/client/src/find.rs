@@ -7,13 +7,13 @@ use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::configuration::upstream::is_public_or_cloud;
 use roadstead_proto::image_reference::ImageReference;
 
-use crate::error::{ClientError, FindError};
+use crate::error::{FindError, Result};
 pub(super) use crate::names::Named;
 use crate::names::{self, Names};
 use roadstead_cli_common::text_forms::shown;
 
 /// Fetches a registry or an upstream by its ID or name.
-pub(super) async fn find<T: Named>(api: &Api, name: &str) -> Result<Received<T>, ClientError> {
+pub(super) async fn find<T: Named>(api: &Api, name: &str) -> Result<Received<T>> {
     let action = format!("find {} {}", T::KIND, shown(name));
     // An argument that consists of digits is always an ID, never a name.
     if let Ok(id) = name.parse() {
@@ -24,13 +24,14 @@ pub(super) async fn find<T: Named>(api: &Api, name: &str) -> Result<Received<T>,
     Ok(all.take(index))
 }
 
-/// Returns the ID of a registry or an upstream that the user gave by ID or by name. Only a name needs a request to the
-/// server.
-pub(super) async fn number<T: Named>(api: &Api, name: &str) -> Result<u64, ClientError> {
-    match name.parse() {
-        Ok(number) => Ok(number),
-        Err(_) => Ok(find::<T>(api, name).await?.id()),
-    }
+/// Returns the ID of the registry or upstream that an optional flag gives by ID or by name. Only a name needs a request
+/// to the server.
+pub(super) async fn number<T: Named>(api: &Api, name: Option<String>) -> Result<Option<u64>> {
+    let Some(name) = name else { return Ok(None) };
+    Ok(Some(match name.parse() {
+        Ok(number) => number,
+        Err(_) => find::<T>(api, &name).await?.id(),
+    }))
 }
 
 /// The registry or upstream that a command acts on. Requests use its ID, and messages show its name.
@@ -47,7 +48,7 @@ impl fmt::Display for Identified {
 }
 
 /// Returns both the ID and the display name of an object that the user gave by ID or by name.
-pub(super) async fn identify<T: Named>(api: &Api, name: &str) -> Result<Identified, ClientError> {
+pub(super) async fn identify<T: Named>(api: &Api, name: &str) -> Result<Identified> {
     let Ok(id) = name.parse() else {
         return Ok(Identified { id: find::<T>(api, name).await?.id(), name: shown(name) });
     };
@@ -57,7 +58,7 @@ pub(super) async fn identify<T: Named>(api: &Api, name: &str) -> Result<Identifi
 
 /// Fetches the registry that `--registry` names. Without that flag, returns registry 1, which the server creates on its
 /// first start. If that is not available and the caller can see exactly one registry, returns that one.
-pub(super) async fn registry(api: &Api, name: Option<&str>) -> Result<Received<FullRegistry>, ClientError> {
+pub(super) async fn registry(api: &Api, name: Option<&str>) -> Result<Received<FullRegistry>> {
     if let Some(name) = name {
         return find(api, name).await;
     }
@@ -74,7 +75,7 @@ pub(super) struct ImageNames<'a> {
 }
 
 impl<'a> ImageNames<'a> {
-    pub(super) async fn load(api: &'a Api) -> Result<Self, ClientError> {
+    pub(super) async fn load(api: &'a Api) -> Result<Self> {
         Ok(Self { api, registries: api.list("list registries", v1::LIST_REGISTRIES.unfiltered()).await?.into_value() })
     }
 
@@ -101,7 +102,7 @@ impl<'a> ImageNames<'a> {
         &self,
         selected: Option<String>,
         names: &[String],
-    ) -> Result<(Received<FullRegistry>, Vec<String>), ClientError> {
+    ) -> Result<(Received<FullRegistry>, Vec<String>)> {
         let of_name = || names.iter().find_map(|name| Some(self.parse(name)?.registry?.to_string()));
         let registry = registry(self.api, selected.or_else(of_name).as_deref()).await?;
         let below = |name: &String| match self.parse(name) {
@@ -153,7 +154,7 @@ fn listed<T: Named>(all: &[T], indexes: impl IntoIterator<Item = usize>, names: 
 }
 
 /// The ID of the registry that `--registry` names, if it is given.
-pub(crate) async fn registry_id(api: &Api, name: Option<String>) -> Result<Option<u64>, ClientError> {
+pub(crate) async fn registry_id(api: &Api, name: Option<String>) -> Result<Option<u64>> {
     let Some(name) = name else { return Ok(None) };
     Ok(Some(find::<FullRegistry>(api, &name).await?.id()))
 }

@@ -21,7 +21,7 @@ use commands::{
     adoption, apply, audit, cache, client_config, doctor, export, group, image, key, login, registry, rule, status,
     tag, token, upstream, usage, why,
 };
-pub use error::{ClientError, InputError};
+pub use error::ClientError;
 use output::CommandOutput;
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::connection::{Connection, ServerAccess};
@@ -29,7 +29,7 @@ use roadstead_cli_common::exit::print;
 pub use runtimes::containerd_hosts_toml::hosts_toml;
 
 /// The end of the help text of every command.
-pub(crate) const AFTER_HELP: &str = "\
+const AFTER_HELP: &str = "\
 Environment:
   ROADSTEAD_URL    as --url
   ROADSTEAD_TOKEN  the token; default for a server on this machine: the content of
@@ -43,72 +43,60 @@ Exit codes: 0 success; 1 failure; 64 the command line, a file or the environment
 #[allow(clippy::large_enum_variant, reason = "a process has one")]
 pub enum Command {
     /// Show the pulls of the last day, the registries, and the upstreams that fail
-    #[command(after_help = AFTER_HELP)]
     Status(Flat<NoFlags>),
     /// Print a link that signs in to the web interface
-    #[command(after_help = AFTER_HELP)]
     Ui(Flat<NoFlags>),
     /// List, explain, download and delete cached images
-    #[command(after_help = AFTER_HELP)]
     Image(Of<image::Command>),
     /// Show who pulled and changed what
-    #[command(long_about = audit::LONG_ABOUT, after_help = AFTER_HELP)]
+    #[command(long_about = audit::LONG_ABOUT)]
     Audit(Flat<audit::Flags>),
     /// List, create and delete groups, which keep teams apart
-    #[command(long_about = group::LONG_ABOUT, after_help = AFTER_HELP)]
+    #[command(long_about = group::LONG_ABOUT)]
     Group(Of<group::Command>),
     /// Create, show, change and delete virtual registries
-    #[command(after_help = AFTER_HELP)]
     Registry(Of<registry::Command>),
     /// Create, show, change, test, order and delete upstreams
-    #[command(after_help = AFTER_HELP)]
     Upstream(Of<upstream::Command>),
     /// Add, list, remove and try rules, which warn of images, or replace, refuse or hold them
-    #[command(long_about = rule::LONG_ABOUT, after_help = AFTER_HELP)]
     Rule(Of<rule::Command>),
     /// Show the history of a tag, roll it back, or release a digest from its cooldown
-    #[command(after_help = AFTER_HELP)]
     Tag(Of<tag::Command>),
     /// Show how many pulls use hardened images, and which teams and images are left
-    #[command(long_about = adoption::LONG_ABOUT, after_help = AFTER_HELP)]
+    #[command(long_about = adoption::LONG_ABOUT)]
     Adoption(Flat<adoption::Flags>),
     /// Create, list and revoke tokens, and replace the admin token
-    #[command(after_help = AFTER_HELP)]
     Token(Of<token::Command>),
     /// Manage the keys that encrypt secrets, and those that sign tokens
-    #[command(after_help = AFTER_HELP)]
     Key(Of<key::Command>),
     /// Show the entries of the cache and their space, verify them, and collect garbage
-    #[command(after_help = AFTER_HELP)]
     Cache(Of<cache::Command>),
     /// Find out why a pull failed or was slow, from what the client printed
-    #[command(long_about = why::LONG_ABOUT, after_help = AFTER_HELP)]
+    #[command(long_about = why::LONG_ABOUT)]
     Why(Flat<why::Flags>),
     /// Show what the cache has saved, its use over time, who used a pull limit, and faults of upstreams
-    #[command(after_help = AFTER_HELP)]
     Usage(Of<usage::Command>),
     /// Apply registries and upstreams from a file
-    #[command(long_about = apply::LONG_ABOUT, after_help = AFTER_HELP)]
+    #[command(long_about = apply::LONG_ABOUT)]
     Apply(Flat<apply::Flags>),
     /// Print registries and upstreams as a file for `apply`, or everything as Terraform code
-    #[command(after_help = AFTER_HELP)]
     Export(Flat<export::Flags>),
     /// Print the configuration of a client, such as docker or containerd, for pulls through the server
-    #[command(long_about = client_config::LONG_ABOUT, after_help = AFTER_HELP)]
+    #[command(long_about = client_config::LONG_ABOUT)]
     ClientConfig(Flat<client_config::Flags>),
     /// Sign in to the server, so that docker, podman, buildah and skopeo can pull from it
-    #[command(long_about = login::LONG_ABOUT, after_help = AFTER_HELP)]
+    #[command(long_about = login::LONG_ABOUT)]
     Login(Flat<NoFlags>),
     /// Remove the login of the server
-    #[command(after_help = AFTER_HELP)]
     Logout(Flat<NoFlags>),
     /// Check a server, and whether this machine's docker, containerd and podman pull through it
-    #[command(long_about = doctor::LONG_ABOUT, after_help = AFTER_HELP)]
+    #[command(long_about = doctor::LONG_ABOUT)]
     Doctor(Flat<doctor::Flags>),
 }
 
 // A command with subcommands. Not a doc comment: clap would print it.
 #[derive(Debug, clap::Args)]
+#[command(after_help = AFTER_HELP)]
 pub struct Of<C: clap::Subcommand> {
     #[command(flatten)]
     access: ServerAccess,
@@ -118,6 +106,7 @@ pub struct Of<C: clap::Subcommand> {
 
 // A command without subcommands.
 #[derive(Debug, clap::Args)]
+#[command(after_help = AFTER_HELP)]
 pub struct Flat<F: clap::Args> {
     #[command(flatten)]
     access: ServerAccess,

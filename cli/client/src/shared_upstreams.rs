@@ -4,13 +4,13 @@
 use roadstead_api::{FullUpstream, Role, v1};
 use roadstead_cli_common::api::Api;
 
-use crate::error::{ClientError, FindError};
+use crate::error::{FindError, Result};
 use crate::find::{Identified, Named as _, identify};
 use crate::names::{self, Names};
 
 /// Lists the upstreams that other groups share with the caller's group. Each item is the upstream's ID, its name and
 /// the path of its group. Empty for an admin, because admins have full access to all upstreams.
-pub(super) async fn of_other_groups(api: &Api) -> Result<Vec<(u64, String, String)>, ClientError> {
+pub(super) async fn of_other_groups(api: &Api) -> Result<Vec<(u64, String, String)>> {
     let caller = api.call("find the token's group", v1::WHOAMI).await?;
     if caller.role == Role::Admin {
         return Ok(Vec::new());
@@ -23,7 +23,7 @@ pub(super) async fn of_other_groups(api: &Api) -> Result<Vec<(u64, String, Strin
 }
 
 /// Looks up an upstream, and fails with an explanation if another group owns it.
-pub(super) async fn own_upstream(api: &Api, name: &str) -> Result<Identified, ClientError> {
+pub(super) async fn own_upstream(api: &Api, name: &str) -> Result<Identified> {
     let upstream = identify::<FullUpstream>(api, name).await?;
     match of_other_groups(api).await?.into_iter().find(|(id, ..)| *id == upstream.id) {
         Some((_, name, group)) => Err(FindError::Shared { name, group }.into()),
@@ -33,7 +33,7 @@ pub(super) async fn own_upstream(api: &Api, name: &str) -> Result<Identified, Cl
 
 /// Builds a note for the user that lists the upstreams shared by other groups. The caller can neither list nor delete
 /// their caches. Empty if there are no such upstreams.
-pub(super) async fn note(api: &Api) -> Result<String, ClientError> {
+pub(super) async fn note(api: &Api) -> Result<String> {
     let shared = of_other_groups(api).await?;
     let shared: Vec<String> = shared.iter().map(|(_, name, group)| format!("`{name}` of group `{group}`")).collect();
     if shared.is_empty() {

@@ -4,18 +4,6 @@
 
 use roadstead_proto::configuration::upstream::UpstreamUrl;
 
-/// Registries with public images, besides Docker Hub.
-const PUBLIC: [&str; 8] = [
-    "gcr.io",
-    "ghcr.io",
-    "mcr.microsoft.com",
-    "mirror.gcr.io",
-    "public.ecr.aws",
-    "quay.io",
-    "registry.gitlab.com",
-    "registry.k8s.io",
-];
-
 /// The properties of an upstream that decide whether its position in a registry risks dependency confusion.
 pub struct OrderedUpstream<'a> {
     pub name: &'a str,
@@ -29,7 +17,7 @@ pub struct OrderedUpstream<'a> {
 
 impl OrderedUpstream<'_> {
     fn is_well_known(&self) -> bool {
-        self.url.is_docker_hub() || self.url.registry_host().is_some_and(|host| PUBLIC.contains(&&*host))
+        self.url.is_docker_hub() || self.url.namespace().is_some_and(|host| host.is_public())
     }
 
     fn is_more_private_than(&self, later: &Self) -> bool {

@@ -67,7 +67,7 @@ fn exit_code(printed: Result<(), OutputError>) -> ExitCode {
 
 /// Prints an error with its causes on one line, and returns the exit code.
 pub fn failed(code: u8, error: &(dyn Error + 'static)) -> ExitCode {
-    let _ = writeln!(std::io::stderr(), "roadstead: {}", sentence(error));
+    let _ = writeln!(io::stderr(), "roadstead: {}", sentence(error));
     ExitCode::from(code)
 }
 
@@ -78,8 +78,7 @@ pub fn sentence(error: &(dyn Error + 'static)) -> String {
     while let Some(cause) = source {
         let message = cause.to_string();
         if !text.contains(&message) {
-            text.push_str(": ");
-            text.push_str(&message);
+            text = format!("{text}: {message}");
         }
         source = cause.source();
     }

@@ -123,7 +123,8 @@ fn write_partial(path: &Path, content: &str, mode: u32) -> io::Result<PathBuf> {
     Ok(partial)
 }
 
-fn sync_directory_of(path: &Path) -> io::Result<()> {
+/// Makes the creation or renaming of the file at `path` durable.
+pub fn sync_directory_of(path: &Path) -> io::Result<()> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(folder)?.sync_all()
 }

@@ -87,9 +87,11 @@ impl Logins {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             files => files?,
         };
-        let names = files.map(|file| file.map(|file| file.file_name().to_string_lossy().into_owned()));
-        let names = names.collect::<io::Result<Vec<_>>>()?;
-        Ok(names.iter().filter_map(|name| name.strip_suffix(".json").map(str::to_owned)).collect())
+        let files = files.collect::<io::Result<Vec<_>>>()?;
+        Ok(files
+            .iter()
+            .filter_map(|file| file.file_name().to_string_lossy().strip_suffix(".json").map(str::to_owned))
+            .collect())
     }
 }
 

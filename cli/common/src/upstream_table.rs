@@ -18,6 +18,7 @@ use serde::de::{DeserializeSeed, Error as _, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value, json};
 
+use crate::arguments::seconds;
 use crate::text_forms::{DurationText, shown};
 
 /// An upstream as the user wrote it: in an `[[upstream]]` table, or in the server's `--upstream NAME=URL` flag.
@@ -85,11 +86,11 @@ fn api_value(field: &Field, written: &toml::Value) -> Result<Value, String> {
 
 /// Parses a duration such as `24h` for a field of the kind [`FieldKind::Seconds`].
 pub fn whole_seconds(text: &str) -> Result<Value, String> {
-    let DurationText(duration) = text.parse::<DurationText>().map_err(|error| error.to_string())?;
-    if duration.subsec_nanos() != 0 {
+    let span: DurationText = text.parse()?;
+    if span.0.subsec_nanos() != 0 {
         return Err(format!("`{text}` is not whole seconds"));
     }
-    Ok(i64::try_from(duration.as_secs()).unwrap_or(i64::MAX).into())
+    Ok(seconds(span).into())
 }
 
 /// Converts the JSON value of an API field to the form in the TOML file. A number of seconds becomes a duration such as

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use roadstead_cli_common::exit::progress;
+use roadstead_cli_common::private_file::sync_directory_of;
 use roadstead_cli_common::private_folder::create_private;
 use roadstead_node::RestoreError::NotEmpty;
 use roadstead_proto::clock::{Clock as _, SystemClock};
@@ -144,8 +145,7 @@ impl PartialFile {
     fn finish(self) -> io::Result<()> {
         self.file.sync_all()?;
         fs::rename(&self.path, &self.name)?;
-        let folder = self.name.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        File::open(folder)?.sync_all()
+        sync_directory_of(&self.name)
     }
 }
 

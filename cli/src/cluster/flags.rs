@@ -50,28 +50,87 @@ pub(crate) enum Command {
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum NodeCommand {
     /// Initialize a cluster with a waiting node as its first member
-    Init(Init),
+    Init {
+        #[command(flatten)]
+        access: NodeAccess,
+
+        /// Another node that will join. If it already is in a cluster, none is initialized: the called node may have lost its data. Can be
+        /// repeated
+        #[arg(long = "other", value_name = "HOST:PORT")]
+        others: Vec<HostPort>,
+    },
     /// Show nodes and gateways
-    Status(Status),
+    Status {
+        #[command(flatten)]
+        access: NodeAccess,
+
+        /// The output format
+        #[arg(long, value_enum, value_name = "FORMAT", default_value_t)]
+        output: Format,
+
+        /// Short for `--output json`
+        #[arg(long, conflicts_with = "output")]
+        json: bool,
+    },
     /// Add a waiting node
-    Add(Add),
+    Add {
+        #[command(flatten)]
+        access: NodeAccess,
+
+        /// The number of the new node: its --node-id
+        #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
+        id: u64,
+
+        /// The address at which other nodes reach the new node: its --address
+        #[arg(long, value_name = "HOST:PORT")]
+        address: HostPort,
+
+        /// Add the node without a vote. It receives all metadata and serves reads
+        #[arg(long)]
+        learner: bool,
+    },
     /// Remove a node, which may be unreachable
-    Remove(Remove),
+    Remove {
+        #[command(flatten)]
+        access: NodeAccess,
+
+        /// The number of the node to remove
+        #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
+        id: u64,
+    },
     /// Transfer the leadership to another node
-    Transfer(Transfer),
+    Transfer {
+        #[command(flatten)]
+        access: NodeAccess,
+
+        /// The number of the new leader [default: the node with the most recent log]
+        #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
+        to: Option<u64>,
+    },
     /// Save the metadata to a snapshot file
-    Snapshot(Snapshot),
+    Snapshot {
+        #[command(flatten)]
+        access: NodeAccess,
+
+        /// The file to write, or - for standard output. An existing file is replaced once the snapshot is complete
+        #[arg(long, value_name = "FILE")]
+        out: PathBuf,
+
+        /// Save the state of the called node, even if it has no contact with the other nodes. The state may be outdated
+        #[arg(long)]
+        local: bool,
+    },
 }
 
 impl NodeCommand {
     pub(super) fn access(&self) -> &NodeAccess {
         match self {
-            Self::Init(Init { access, .. })
-            | Self::Status(Status { access, .. })
-            | Self::Add(Add { access, .. })
-            | Self::Remove(Remove { access, .. })
-            | Self::Transfer(Transfer { access, .. })
-            | Self::Snapshot(Snapshot { access, .. }) => access,
+            Self::Init { access, .. }
+            | Self::Status { access, .. }
+            | Self::Add { access, .. }
+            | Self::Remove { access, .. }
+            | Self::Transfer { access, .. }
+            | Self::Snapshot { access, .. } => access,
         }
     }
 }
@@ -88,83 +147,6 @@ pub(crate) struct NodeAccess {
     /// The certificates.
     #[command(flatten)]
     pub(crate) cluster_tls: ClusterTlsOptions,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct Init {
-    #[command(flatten)]
-    pub(crate) access: NodeAccess,
-
-    /// Another node that will join. If it already is in a cluster, none is initialized: the called node may have lost its data. Can be
-    /// repeated
-    #[arg(long = "other", value_name = "HOST:PORT")]
-    pub(crate) others: Vec<HostPort>,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct Status {
-    #[command(flatten)]
-    pub(crate) access: NodeAccess,
-
-    /// The output format
-    #[arg(long, value_enum, value_name = "FORMAT", default_value_t)]
-    pub(crate) output: Format,
-
-    /// Short for `--output json`
-    #[arg(long, conflicts_with = "output")]
-    pub(crate) json: bool,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct Add {
-    #[command(flatten)]
-    pub(crate) access: NodeAccess,
-
-    /// The number of the new node: its --node-id
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
-    pub(crate) id: u64,
-
-    /// The address at which other nodes reach the new node: its --address
-    #[arg(long, value_name = "HOST:PORT")]
-    pub(crate) address: HostPort,
-
-    /// Add the node without a vote. It receives all metadata and serves reads
-    #[arg(long)]
-    pub(crate) learner: bool,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct Remove {
-    #[command(flatten)]
-    pub(crate) access: NodeAccess,
-
-    /// The number of the node to remove
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
-    pub(crate) id: u64,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct Transfer {
-    #[command(flatten)]
-    pub(crate) access: NodeAccess,
-
-    /// The number of the new leader [default: the node with the most recent log]
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
-    pub(crate) to: Option<u64>,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct Snapshot {
-    #[command(flatten)]
-    pub(crate) access: NodeAccess,
-
-    /// The file to write, or - for standard output. An existing file is replaced once the snapshot is complete
-    #[arg(long, value_name = "FILE")]
-    pub(crate) out: PathBuf,
-
-    /// Save the state of the called node, even if it has no contact with the other nodes. The state may be outdated
-    #[arg(long)]
-    pub(crate) local: bool,
 }
 
 #[derive(Debug, clap::Args)]

@@ -7,7 +7,7 @@ use roadstead_cli_common::text_forms::HostPort;
 use roadstead_cli_common::time_limits::{CALL_TIMEOUT, POLL_EVERY};
 use roadstead_proto::text::shell_word;
 use roadstead_rpc::pb::admin::v1::{
-    AddNodeRequest, InitRequest, NodeRole, RemoveNodeRequest, StatusResponse, TransferLeaderRequest,
+    AddNodeRequest, InitRequest, NodeRole, RemoveNodeRequest, StatusRequest, StatusResponse, TransferLeaderRequest,
 };
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -57,7 +57,7 @@ pub(crate) async fn add(admin: &Admin, node: u64, address: &HostPort, voter: boo
         let poll = async {
             polls.tick().await;
             // Errors are ignored here: the next poll may succeed, and the call to add the node reports its own errors.
-            client.status(roadstead_rpc::pb::admin::v1::StatusRequest { local: false }).await
+            client.status(StatusRequest { local: false }).await
         };
         tokio::select! {
             added = &mut added => {

@@ -105,14 +105,14 @@ pub(crate) async fn run(plan: Plan) -> Result<(), ClusterError> {
 
 async fn perform(admin: &Admin, command: NodeCommand) -> Result<String, ClusterError> {
     Ok(match command {
-        NodeCommand::Init(flags) => members::init(admin, flags.others).await?,
-        NodeCommand::Status(flags) if flags.json || flags.output == Format::Json => {
+        NodeCommand::Init { others, .. } => members::init(admin, others).await?,
+        NodeCommand::Status { output, json, .. } if json || output == Format::Json => {
             status::json(&admin.status().await?)
         }
-        NodeCommand::Status(_) => status::table(&admin.status().await?, SystemClock.now()),
-        NodeCommand::Add(flags) => members::add(admin, flags.id, &flags.address, !flags.learner).await?,
-        NodeCommand::Remove(flags) => members::remove(admin, flags.id).await?,
-        NodeCommand::Transfer(flags) => members::transfer(admin, flags.to).await?,
-        NodeCommand::Snapshot(flags) => backup::snapshot(admin, &flags.out, flags.local).await?,
+        NodeCommand::Status { .. } => status::table(&admin.status().await?, SystemClock.now()),
+        NodeCommand::Add { id, address, learner, .. } => members::add(admin, id, &address, !learner).await?,
+        NodeCommand::Remove { id, .. } => members::remove(admin, id).await?,
+        NodeCommand::Transfer { to, .. } => members::transfer(admin, to).await?,
+        NodeCommand::Snapshot { out, local, .. } => backup::snapshot(admin, &out, local).await?,
     })
 }

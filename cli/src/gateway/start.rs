@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use roadstead_base::http_server::{self, ListenerTransport, ServerCertificate};
+use roadstead_base::http_server::{self, ListenerTransport};
 use roadstead_base::metrics::Running;
 use roadstead_base::telemetry::Telemetry;
 use roadstead_gateway::{Components, Gateway};
@@ -73,14 +73,13 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
     let credentials = JoinCredentials { settings: &settings, key: &key, token: token.as_ref().map(|(token, _)| token) };
     let pulls = SharedListener::from(pulls);
     let admin = SharedListener::from(admin);
-    let waiting = StartingListeners::serve([pulls.clone(), admin.clone()], settings.certificate.as_ref());
-    let joined = wait_for_cluster::join(&*meta, &credentials, stop).await;
-    waiting.end().await;
+    let joining = wait_for_cluster::join(&*meta, &credentials, stop);
+    let joined = not_ready_during(joining, [&pulls, &admin], &settings).await;
     let Some(Configured { configuration, warnings }) = joined? else { return Ok(None) };
 
     let peer_address = cluster.options.peer_address.clone().unwrap_or_else(|| peers_at.into()).to_string();
     let mut banner = Banner {
-        token,
+        token: token.map(|(_, origin)| origin),
         details: vec![
             ("Gateway", format!("{} in region {}", gateway_id.0, cluster.region)),
             ("Nodes", nodes.join(", ")),
@@ -115,38 +114,24 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
     Ok(Some(Started { gateway, pulls, admin, banner, directory }))
 }
 
-/// Temporary HTTP servers on the pull and admin listeners, which answer "not ready" while the gateway waits for the
-/// nodes.
-struct StartingListeners {
-    stop: CancellationToken,
-    servers: Vec<tokio::task::JoinHandle<()>>,
-}
-
-impl StartingListeners {
-    fn serve(listeners: [SharedListener; 2], certificate: Option<&ServerCertificate>) -> Self {
-        const WHY: StartingProbes = StartingProbes("no node has answered yet");
-        let stop = CancellationToken::new();
-        let serve = |listener: SharedListener| {
-            let transport = ListenerTransport::of(certificate.cloned());
-            let requests = Running::default();
-            tokio::spawn(http_server::serve(
-                Box::new(listener),
-                transport,
-                Arc::new(WHY),
-                requests,
-                stop.clone(),
-                limits::LAST_REQUEST_TIMEOUT,
-            ))
-        };
-        Self { servers: listeners.into_iter().map(serve).collect(), stop }
+/// Answers "not ready" on the listeners until `work` ends. Afterwards the gateway can take them over.
+async fn not_ready_during<F: Future>(work: F, listeners: [&SharedListener; 2], settings: &Settings) -> F::Output {
+    let stop = CancellationToken::new();
+    let servers = listeners.map(|listener| {
+        tokio::spawn(http_server::serve(
+            Box::new(listener.clone()),
+            ListenerTransport::of(settings.certificate.clone()),
+            Arc::new(StartingProbes),
+            Running::default(),
+            stop.clone(),
+            limits::LAST_REQUEST_TIMEOUT,
+        ))
+    });
+    let output = work.await;
+    stop.cancel();
+    for server in servers {
+        // A join error is ignored, because a task that panicked has released its listener too.
+        let _ = server.await;
     }
-
-    /// Stops the temporary "not ready" servers, so that the gateway can take over their listeners.
-    async fn end(self) {
-        self.stop.cancel();
-        for server in self.servers {
-            // A join error is ignored, because a task that panicked has released its listener too.
-            let _ = server.await;
-        }
-    }
+    output
 }

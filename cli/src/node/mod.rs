@@ -21,9 +21,7 @@ use crate::directory;
 use crate::settings::Overrides;
 use crate::startup::certificate_reload::Certificates;
 use crate::startup::error::ServerError;
-use crate::startup::listen;
-use crate::startup::process;
-use crate::startup::process_metrics;
+use crate::startup::{listen, process, process_metrics};
 pub(crate) use help::{AFTER_LONG_HELP, LONG_ABOUT};
 use readiness_and_liveness::Probes;
 pub(crate) use settings::{NodeOptions, Settings, SettingsError};
@@ -64,11 +62,11 @@ async fn serve(settings: Settings, shutdown: CancellationToken) -> Result<(), Se
         .with_cluster(&options.cluster_tls, ProcessRole::Node, identity.as_ref())
         .with_server(&options.server_tls(), certificate.as_ref())
         .watch(telemetry.expiries(), admin_stop.clone());
-    let probes = Probes::new(Arc::clone(&node), telemetry);
+    let probes = Arc::new(Probes::new(Arc::clone(&node), telemetry));
     let admin = tokio::spawn(http_server::serve(
         Box::new(admin),
         ListenerTransport::of(certificate),
-        Arc::new(probes.clone()),
+        probes.clone(),
         Running::default(),
         admin_stop.clone(),
         limits::LAST_REQUEST_TIMEOUT,

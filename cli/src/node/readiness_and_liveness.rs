@@ -16,10 +16,7 @@ use roadstead_node::{Node, Role, Status};
 use crate::startup::probes::{alive, plain};
 
 /// Serves the health probes and the metrics of a node.
-#[derive(Clone)]
-pub(crate) struct Probes(Arc<Inner>);
-
-struct Inner {
+pub(crate) struct Probes {
     node: Arc<Node>,
     ending: AtomicBool,
     telemetry: Telemetry,
@@ -29,19 +26,19 @@ struct Inner {
 impl Probes {
     pub(crate) fn new(node: Arc<Node>, telemetry: Telemetry) -> Self {
         let gauges = Gauges::new(&telemetry.meter());
-        Self(Arc::new(Inner { node, ending: AtomicBool::new(false), telemetry, gauges }))
+        Self { node, ending: AtomicBool::new(false), telemetry, gauges }
     }
 
     /// Marks the start of the shutdown: `/readyz` reports "not ready" from now on.
     pub(crate) fn end(&self) {
-        self.0.ending.store(true, Ordering::SeqCst);
+        self.ending.store(true, Ordering::SeqCst);
     }
 
     async fn ready(&self) -> Result<(), &'static str> {
-        if self.0.ending.load(Ordering::SeqCst) {
+        if self.ending.load(Ordering::SeqCst) {
             return Err("ending");
         }
-        let status = self.0.node.status();
+        let status = self.node.status();
         if status.role == Role::Waiting {
             return Err(
                 "in no cluster yet: `roadstead cluster init` founds one, `roadstead cluster add` adds this node to one",
@@ -54,7 +51,7 @@ impl Probes {
             return Err("no leader is known");
         }
         // The zero timeout polls the future once, because a probe must not wait until the node is ready.
-        match tokio::time::timeout(Duration::ZERO, self.0.node.ready()).await {
+        match tokio::time::timeout(Duration::ZERO, self.node.ready()).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err("stopped; the log says why"),
             Err(_) => Err("catching up"),
@@ -62,8 +59,8 @@ impl Probes {
     }
 
     async fn metrics(&self, head: &Parts, client: IpAddr) -> Response {
-        self.0.gauges.set(&self.0.node.status(), self.ready().await.is_ok());
-        self.0.telemetry.respond(head, client)
+        self.gauges.set(&self.node.status(), self.ready().await.is_ok());
+        self.telemetry.respond(head, client)
     }
 }
 

@@ -28,8 +28,7 @@ use crate::startup::error::ServerError;
 use crate::startup::http_clients::HttpClients;
 use crate::startup::listen::Listeners;
 use crate::startup::replace_admin_token::put_admin_token;
-use crate::startup::restore::Wanted;
-use crate::startup::restore::restore_if_new;
+use crate::startup::restore::{Wanted, restore_if_new};
 use crate::startup::{blob_stores, gateway_config, process_metrics};
 
 /// The validated settings and the HTTP clients from which `roadstead serve` is started.
@@ -89,7 +88,7 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
     let config = gateway_config::config(&settings, &directory, directory.gateway_id()?, listeners.pulls_at);
     let link = sign_in_link::create(&stored, &settings, listeners.pulls_at, &token.token);
     let mut banner = Banner {
-        token: Some((token.token, token.origin)),
+        token: Some(token.origin),
         sign_in_link: link.as_ref().map(SignInLink::target),
         warnings: key.warning.into_iter().chain(warnings).collect(),
         ..Banner::new(&settings, &configuration, &directory, listeners.pulls_at, listeners.admin_at)

@@ -22,7 +22,7 @@ mod validate;
 
 pub(crate) use options::PullOptions;
 #[cfg(test)]
-pub(crate) use precedence::merged;
+pub(crate) use precedence::tests::merged;
 pub(crate) use precedence::{FileError, Overrides, without_empty_variables, write_options};
 pub(crate) use secret_reference::Variable;
 pub(crate) use storage::resolve as resolve_storage;

@@ -12,11 +12,11 @@ use roadstead_proto::limits;
 use serde::{Deserialize, Serialize};
 
 use super::cluster_options::ClusterOptions;
+use super::log_format::LogFormat;
 use super::oidc::OidcOptions;
 use super::storage_options::{StorageOptions, is_default};
 use super::tls::{ClusterTlsOptions, ServerTlsFiles};
 use super::upstream_connections::ConnectionTable;
-use crate::settings::log_format::LogFormat;
 
 // Flags, variables and keys of the configuration file. `deploy/config/serve.toml` and `gateway.toml` show every key.
 //

@@ -154,21 +154,9 @@ fn parse<T: DeserializeOwned>(text: &str) -> Result<T, (usize, String)> {
     })
 }
 
-/// Test helper: writes `text` to a configuration file, and merges it with the flags in `arguments`.
-#[cfg(test)]
-pub(crate) fn merged<T: Args + DeserializeOwned>(arguments: &[&str], text: &str) -> Result<T, FileError> {
-    let directory = tempfile::tempdir().unwrap();
-    let path = directory.path().join("roadstead.toml");
-    std::fs::write(&path, text).unwrap();
-    let command = Overrides::<T>::augment_args(Command::new("test").no_binary_name(true));
-    let arguments = ["--config", path.to_str().unwrap()].into_iter().chain(arguments.iter().copied());
-    let matches = command.try_get_matches_from(arguments).unwrap_or_else(|error| panic!("{error}"));
-    Overrides::<T>::from_arg_matches(&matches).unwrap().merge()
-}
-
 #[cfg(test)]
 #[path = "precedence_tests.rs"]
-mod tests;
+pub(super) mod tests;
 
 #[cfg(test)]
 #[path = "file_property_tests.rs"]

@@ -13,6 +13,17 @@ const SERVE: &str = include_str!("../../../deploy/config/serve.toml");
 const GATEWAY: &str = include_str!("../../../deploy/config/gateway.toml");
 const NODE: &str = include_str!("../../../deploy/config/node.toml");
 
+/// Test helper: writes `text` to a configuration file, and merges it with the flags in `arguments`.
+pub(crate) fn merged<T: Args + DeserializeOwned>(arguments: &[&str], text: &str) -> Result<T, FileError> {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("roadstead.toml");
+    std::fs::write(&path, text).unwrap();
+    let command = Overrides::<T>::augment_args(Command::new("test").no_binary_name(true));
+    let arguments = ["--config", path.to_str().unwrap()].into_iter().chain(arguments.iter().copied());
+    let matches = command.try_get_matches_from(arguments).unwrap_or_else(|error| panic!("{error}"));
+    Overrides::<T>::from_arg_matches(&matches).unwrap().merge()
+}
+
 #[test]
 fn every_option_is_a_flag_a_variable_and_a_key_of_the_example() {
     compare::<PullOptions>(SERVE);

@@ -31,7 +31,7 @@ fn the_default_upstreams_are_valid() {
     let names: Vec<&str> = upstreams.iter().map(|upstream| upstream.settings.name.as_str()).collect();
     assert_eq!(names, ["docker-hub", "mcr", "quay", "ghcr", "kubernetes"]);
     assert!(upstreams[0].settings.url.is_docker_hub());
-    assert_eq!(upstreams.iter().position(|upstream| upstream.settings.host_only), Some(3));
+    assert!(upstreams.iter().all(|upstream| upstream.settings.host_only != upstream.settings.url.is_docker_hub()));
 }
 
 #[test]

@@ -36,9 +36,8 @@ pub(crate) struct Banner {
     /// Whether one of the upstreams is Docker Hub. Only then does the banner suggest pulling `library/alpine`.
     pub(crate) has_docker_hub: bool,
     pub(crate) anonymous_pull: bool,
-    /// The admin token that this process has stored in the metadata, and whether it came from a file or the
-    /// environment.
-    pub(crate) token: Option<(Secret, AdminTokenSource)>,
+    /// The source of the admin token that this process has stored in the metadata.
+    pub(crate) token: Option<AdminTokenSource>,
     /// The path and query of a single-use link that signs the operator in to the web interface.
     pub(crate) sign_in_link: Option<Secret>,
     /// Further lines for the banner, each as a label and a value.
@@ -135,7 +134,15 @@ impl fmt::Display for Banner {
             writeln!(f, "  {label:<11}  {position}. {name:<width$}  {url}")?;
         }
         writeln!(f, "  Web UI       {}/ui/", self.url())?;
-        writeln!(f, "  Admin token  {}", AdminTokenLine(self.token.as_ref()))?;
+        let token = match &self.token {
+            None => "none is set here; the stored one counts".to_owned(),
+            Some(AdminTokenSource::File(path)) => format!("in {}", path.display()),
+            Some(AdminTokenSource::Environment { unused: None }) => format!("from {ADMIN_TOKEN_VARIABLE}"),
+            Some(AdminTokenSource::Environment { unused: Some(path) }) => {
+                format!("from {ADMIN_TOKEN_VARIABLE}; {} is not used", path.display())
+            }
+        };
+        writeln!(f, "  Admin token  {token}")?;
         for (label, value) in &self.details {
             writeln!(f, "  {label:<11}  {value}")?;
         }
@@ -154,7 +161,7 @@ impl fmt::Display for Banner {
         if !self.anonymous_pull {
             let host = shell_word(self.host());
             writeln!(f, "\nPulls need a token. Sign in first:\n")?;
-            match self.token.as_ref().map(|(_, origin)| origin) {
+            match &self.token {
                 Some(AdminTokenSource::File(path)) => {
                     let file = shell_word(path.display());
                     writeln!(f, "  docker login --username admin --password-stdin {host} < {file}")?;
@@ -177,28 +184,9 @@ impl fmt::Display for Banner {
     }
 }
 
-struct AdminTokenLine<'a>(Option<&'a (Secret, AdminTokenSource)>);
-
-impl fmt::Display for AdminTokenLine<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some((_, origin)) = self.0 else { return write!(f, "none is set here; the stored one counts") };
-        match origin {
-            AdminTokenSource::File(path) => write!(f, "in {}", path.display()),
-            AdminTokenSource::Environment { unused: None } => write!(f, "from {ADMIN_TOKEN_VARIABLE}"),
-            AdminTokenSource::Environment { unused: Some(path) } => {
-                write!(f, "from {ADMIN_TOKEN_VARIABLE}; {} is not used", path.display())
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn token(origin: AdminTokenSource) -> Option<(Secret, AdminTokenSource)> {
-        Some((Secret::new("rst_secret"), origin))
-    }
 
     fn banner() -> Banner {
         Banner {
@@ -214,7 +202,7 @@ mod tests {
             ],
             has_docker_hub: true,
             anonymous_pull: true,
-            token: token(AdminTokenSource::File("/data/admin-token".into())),
+            token: Some(AdminTokenSource::File("/data/admin-token".into())),
             sign_in_link: None,
             details: Vec::new(),
             warnings: Vec::new(),
@@ -248,8 +236,8 @@ The first command to try:
     }
 
     #[test]
-    fn a_start_tells_where_the_token_is_and_not_the_token() {
-        let origin = |origin| Banner { token: token(origin), ..banner() }.to_string();
+    fn a_start_tells_where_the_token_is() {
+        let origin = |origin| Banner { token: Some(origin), ..banner() }.to_string();
         let path = PathBuf::from("/data/admin-token");
         for (shown, part) in [
             (origin(AdminTokenSource::File(path.clone())), "Admin token  in /data/admin-token\n"),
@@ -260,7 +248,6 @@ The first command to try:
             ),
         ] {
             assert!(shown.contains(part), "{shown}");
-            assert!(!shown.contains("rst_secret"), "{shown}");
         }
     }
 
@@ -275,7 +262,7 @@ The first command to try:
         ] {
             assert!(shown.contains(part), "{shown}");
         }
-        let shown = Banner { token: token(AdminTokenSource::Environment { unused: None }), ..open }.to_string();
+        let shown = Banner { token: Some(AdminTokenSource::Environment { unused: None }), ..open }.to_string();
         let part = "echo \"$ROADSTEAD_ADMIN_TOKEN\" | docker login --username admin --password-stdin 127.0.0.1:8080\n";
         assert!(shown.contains(part), "{shown}");
         assert_eq!(reachable("[::]:1".parse().unwrap()).to_string(), "[::1]:1");

@@ -72,8 +72,8 @@ pub(crate) async fn configure(
 
 /// Returns a warning for each setting that refers to a non-existent registry, group or upstream.
 pub(crate) fn settings_without_effect(settings: &Settings, configuration: &Configuration) -> Vec<String> {
-    let Configuration { groups, registries, upstreams, .. } = configuration;
-    let mirror = settings.mirror_registry().filter(|id| registries.iter().all(|registry| registry.id != *id));
+    let Configuration { groups, upstreams, .. } = configuration;
+    let mirror = settings.mirror_registry().filter(|id| configuration.registry(*id).is_none());
     let mirror = mirror
         .map(|id| format!("mirror_registry is {id}, which does not exist: image names without a prefix are not found"));
     let has_owner = |ProtectedImages(images): &&ProtectedImages| {

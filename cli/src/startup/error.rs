@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use roadstead_base::telemetry::TelemetryError;
-use roadstead_base::telemetry::trace_export::TraceExportError;
+use roadstead_base::telemetry::trace_sampling_and_export::TraceExportError;
 
 use super::blob_stores::BlobsError;
 use super::configure_or_warn::ConfigureError;

@@ -5,7 +5,7 @@ use roadstead_base::secrets::encryption::{Keyring, SealError};
 use roadstead_cli_common::text_forms::DurationText;
 use roadstead_proto::cache::object::DEFAULT_GROUP;
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::registry::{Registry, RegistryId};
+use roadstead_proto::configuration::registry::Registry;
 use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
 use roadstead_proto::metadata::command::Bootstrap;
 use roadstead_proto::text::abbreviated;
@@ -32,14 +32,9 @@ fn sealed(upstream: &InitialUpstream, keyring: &Keyring) -> Result<UpstreamSetti
 /// Returns the registry with the lowest ID, and its upstreams in the order in which a pull tries them.
 pub(crate) fn first_registry(configuration: &Configuration) -> Option<(&Registry, Vec<&Upstream>)> {
     let registry = configuration.registries.iter().min_by_key(|registry| registry.id)?;
-    Some((registry, upstreams_of(configuration, registry.id)))
-}
-
-fn upstreams_of(configuration: &Configuration, registry: RegistryId) -> Vec<&Upstream> {
-    let mut links: Vec<_> = configuration.links.iter().filter(|link| link.registry == registry).collect();
+    let mut links: Vec<_> = configuration.links_of(registry.id).collect();
     links.sort_by_key(|link| link.position);
-    let find = |id| configuration.upstreams.iter().find(|upstream| upstream.id == id);
-    links.into_iter().filter_map(|link| find(link.upstream)).collect()
+    Some((registry, links.iter().filter_map(|link| configuration.upstream(link.upstream)).collect()))
 }
 
 /// Returns a warning if a configured upstream is missing from the stored configuration, or differs there. Additional
@@ -47,24 +42,18 @@ fn upstreams_of(configuration: &Configuration, registry: RegistryId) -> Vec<&Ups
 pub(crate) fn difference(configured: &[InitialUpstream], stored: &[&Upstream], keyring: &Keyring) -> Option<String> {
     let is_stored =
         |upstream: &&InitialUpstream| stored.iter().any(|stored| is_equal(upstream, &stored.settings, keyring));
-    let differing: Vec<&str> = configured
-        .iter()
-        .filter(|upstream| !is_stored(upstream))
-        .map(|upstream| upstream.settings.name.as_str())
-        .collect();
+    let differing: Vec<_> = configured.iter().filter(|upstream| !is_stored(upstream)).collect();
     if differing.is_empty() {
         return None;
     }
     let list: Vec<String> = stored.iter().map(|upstream| described(&upstream.settings)).collect();
-    let unlisted: String = configured
-        .iter()
-        .filter(|upstream| !is_stored(upstream))
-        .filter_map(|upstream| unlisted_difference(upstream, stored, keyring))
-        .collect();
+    let names: Vec<_> = differing.iter().map(|upstream| upstream.settings.name.as_str()).collect();
+    let unlisted: String =
+        differing.iter().filter_map(|upstream| unlisted_difference(upstream, stored, keyring)).collect();
     Some(format!(
         "the configured upstreams {} differ from the stored ones and are ignored: --upstream, --cache-validity and [[upstream]] \
          apply on the first start only. Stored: {}.{unlisted} To change them, use `roadstead upstream` or `roadstead apply`",
-        differing.join(", "),
+        names.join(", "),
         if list.is_empty() { "none".to_owned() } else { list.join("; ") }
     ))
 }

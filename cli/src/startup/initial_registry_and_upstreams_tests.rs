@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use roadstead_base::secrets::encryption::Purpose;
 use roadstead_proto::clock::SystemClock;
+use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::OnError;
 use roadstead_proto::metadata::MetaStore as _;

@@ -47,10 +47,8 @@ impl Listener for SharedListener {
     }
 }
 
-/// The request handler for start-up. It answers `/livez` with 200, and everything else with 503 and the reason in this
-/// string.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct StartingProbes(pub(crate) &'static str);
+/// The request handler for start-up. It answers `/livez` with 200, and everything else with 503.
+pub(crate) struct StartingProbes;
 
 #[async_trait]
 impl RequestHandler for StartingProbes {
@@ -58,7 +56,7 @@ impl RequestHandler for StartingProbes {
         match request.head.uri.path() {
             "/livez" => alive(),
             _ => {
-                let mut response = plain(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {}\n", self.0));
+                let mut response = plain(StatusCode::SERVICE_UNAVAILABLE, "not ready: no node has answered yet\n");
                 response.headers_mut().insert(http::header::RETRY_AFTER, HeaderValue::from_static("5"));
                 response
             }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use roadstead_base::telemetry::trace_export::TraceExport;
+use roadstead_base::telemetry::trace_sampling_and_export::TraceExport;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio_util::sync::CancellationToken;
 

@@ -16,10 +16,8 @@ use roadstead_storage::open::{OpenError, open_backups};
 use roadstead_upkeep::backups::{self, BackupError};
 
 use super::blob_stores::checksum_keys;
-use crate::directory::Directory;
-use crate::directory::{SecretKeyError, secret_key};
-use crate::settings::SECRET_KEY_VARIABLE;
-use crate::settings::Settings;
+use crate::directory::{Directory, SecretKeyError, secret_key};
+use crate::settings::{SECRET_KEY_VARIABLE, Settings};
 
 /// Which metadata backup to restore: the newest, or the one with a given name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,6 +8,9 @@ use roadstead_proto::configuration::secret::Secret;
 
 use crate::directory::prepare;
 
+/// The name of the files of the authority. No issued certificate has it.
+pub(super) const AUTHORITY: &str = "ca";
+
 /// A folder with an authority and the certificates that it has signed.
 #[derive(Debug, Clone)]
 pub(crate) struct Files(PathBuf);
@@ -40,40 +43,47 @@ impl Files {
     }
 
     pub(crate) fn authority(&self) -> PathBuf {
-        self.0.join("ca.pem")
+        self.certificate(AUTHORITY)
     }
 
     pub(crate) fn authority_key(&self) -> PathBuf {
-        self.0.join("ca.key")
+        self.key(AUTHORITY)
     }
 
-    /// Path of an issued certificate.
+    /// Path of the certificate with this name.
     pub(crate) fn certificate(&self, name: &str) -> PathBuf {
         self.0.join(format!("{name}.pem"))
     }
 
-    /// Path of the private key of an issued certificate.
+    /// Path of the private key of the certificate with this name.
     pub(crate) fn key(&self, name: &str) -> PathBuf {
         self.0.join(format!("{name}.key"))
     }
 
-    /// Fails if the folder contains an authority.
-    pub(crate) fn ensure_no_authority(&self) -> Result<(), FilesError> {
-        ensure_missing([self.authority_key(), self.authority()], FilesError::Authority)
+    /// Fails if a certificate or a key of this name exists.
+    pub(crate) fn ensure_missing(&self, name: &str) -> Result<(), FilesError> {
+        match [self.key(name), self.certificate(name)].into_iter().find(|path| path.exists()) {
+            Some(path) => Err(exists(name, path)),
+            None => Ok(()),
+        }
     }
 
-    /// Fails if a certificate of this name exists.
-    pub(crate) fn ensure_not_issued(&self, name: &str) -> Result<(), FilesError> {
-        ensure_missing([self.key(name), self.certificate(name)], FilesError::Issued)
-    }
-
+    /// Creates the folder, and writes the authority.
     pub(crate) fn write_authority(&self, certificate: &str, key: &Secret) -> Result<(), FilesError> {
         prepare(&self.0).map_err(|source| FilesError::Io { path: self.0.clone(), source })?;
-        write(&self.authority(), certificate, &self.authority_key(), key, FilesError::Authority)
+        self.write(AUTHORITY, certificate, key)
     }
 
-    pub(crate) fn write_issued(&self, name: &str, certificate: &str, key: &Secret) -> Result<(), FilesError> {
-        write(&self.certificate(name), certificate, &self.key(name), key, FilesError::Issued)
+    /// Writes a certificate and its key. The key is written first, so that a crash never leaves a certificate that
+    /// looks usable but has no key.
+    pub(crate) fn write(&self, name: &str, certificate: &str, key: &Secret) -> Result<(), FilesError> {
+        let failed = |path, source: io::Error| match source.kind() {
+            io::ErrorKind::AlreadyExists => exists(name, path),
+            _ => FilesError::Io { path, source },
+        };
+        private_file::create(&self.key(name), key).map_err(|source| failed(self.key(name), source))?;
+        let path = self.certificate(name);
+        private_file::create_public(&path, certificate).map_err(|source| failed(path, source))
     }
 
     pub(crate) fn read_authority(&self) -> Result<(String, Secret), FilesError> {
@@ -88,29 +98,6 @@ impl Files {
     }
 }
 
-fn ensure_missing(paths: [PathBuf; 2], exists: fn(PathBuf) -> FilesError) -> Result<(), FilesError> {
-    match paths.into_iter().find(|path| path.exists()) {
-        Some(path) => Err(exists(path)),
-        None => Ok(()),
-    }
-}
-
-/// Writes a certificate and its key. The key is written first, so that a crash never leaves a certificate that looks
-/// usable but has no key.
-fn write(
-    certificate_path: &Path,
-    certificate: &str,
-    key_path: &Path,
-    key: &Secret,
-    exists: fn(PathBuf) -> FilesError,
-) -> Result<(), FilesError> {
-    let failed = |path: &Path| {
-        let path = path.to_owned();
-        move |source: io::Error| match source.kind() {
-            io::ErrorKind::AlreadyExists => exists(path),
-            _ => FilesError::Io { path, source },
-        }
-    };
-    private_file::create(key_path, key).map_err(failed(key_path))?;
-    private_file::create_public(certificate_path, certificate).map_err(failed(certificate_path))
+fn exists(name: &str, path: PathBuf) -> FilesError {
+    if name == AUTHORITY { FilesError::Authority(path) } else { FilesError::Issued(path) }
 }

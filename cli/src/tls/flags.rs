@@ -34,37 +34,31 @@ pub(crate) struct Flags {
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// Create a certificate authority: ca.pem and ca.key
-    Init(Init),
+    Init {
+        /// The directory for ca.pem and ca.key. It is created if it does not exist
+        #[arg(long, value_name = "DIRECTORY", default_value = DIRECTORY)]
+        dir: PathBuf,
+
+        /// How long the authority is valid
+        #[arg(long, value_name = "DURATION", default_value = "3650d")]
+        valid: DurationText,
+    },
     /// Create a certificate and its private key, signed by the authority
-    Issue(Issue),
-}
+    Issue {
+        /// The role that the certificate proves: node, gateway or admin
+        #[arg(long, value_name = "ROLE")]
+        role: ProcessRole,
 
-#[derive(Debug, clap::Args)]
-pub(crate) struct Init {
-    /// The directory for ca.pem and ca.key. It is created if it does not exist
-    #[arg(long, value_name = "DIRECTORY", default_value = DIRECTORY)]
-    pub(crate) dir: PathBuf,
+        /// The common name of the certificate, and the name of its files [default: the role]
+        #[arg(long, value_name = "NAME")]
+        name: Option<String>,
 
-    /// How long the authority is valid
-    #[arg(long, value_name = "DURATION", default_value = "3650d")]
-    pub(crate) valid: DurationText,
-}
+        /// The directory with ca.pem and ca.key. The certificate and its key are written there too
+        #[arg(long, value_name = "DIRECTORY", default_value = DIRECTORY)]
+        dir: PathBuf,
 
-#[derive(Debug, clap::Args)]
-pub(crate) struct Issue {
-    /// The role that the certificate proves: node, gateway or admin
-    #[arg(long, value_name = "ROLE")]
-    pub(crate) role: ProcessRole,
-
-    /// The common name of the certificate, and the name of its files [default: the role]
-    #[arg(long, value_name = "NAME")]
-    pub(crate) name: Option<String>,
-
-    /// The directory with ca.pem and ca.key. The certificate and its key are written there too
-    #[arg(long, value_name = "DIRECTORY", default_value = DIRECTORY)]
-    pub(crate) dir: PathBuf,
-
-    /// How long the certificate is valid
-    #[arg(long, value_name = "DURATION", default_value = "365d")]
-    pub(crate) valid: DurationText,
+        /// How long the certificate is valid
+        #[arg(long, value_name = "DURATION", default_value = "365d")]
+        valid: DurationText,
+    },
 }

@@ -9,8 +9,8 @@ mod flags;
 use std::time::Duration;
 
 use authority::{Authority, AuthorityError, Subject, Validity};
-use files::{Files, FilesError};
-use flags::{Command, Init, Issue};
+use files::{AUTHORITY, Files, FilesError};
+use flags::Command;
 use roadstead_cli_common::text_forms::DurationText;
 use roadstead_proto::text::shell_word;
 use roadstead_rpc::ProcessRole;
@@ -23,12 +23,6 @@ pub(crate) use flags::{Flags, LONG_ABOUT};
 const VALID_MIN: Duration = Duration::from_hours(1);
 /// Maximum of `--valid`: a hundred years.
 const VALID_MAX: Duration = Duration::from_hours(36_500 * 24);
-
-#[derive(Debug)]
-pub(crate) enum Plan {
-    Init { files: Files, valid: Duration },
-    Issue { files: Files, role: ProcessRole, name: String, valid: Duration },
-}
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PlanError {
@@ -60,40 +54,38 @@ pub(crate) enum TlsError {
 }
 
 /// Validates the command.
-pub(crate) fn plan(flags: Flags) -> Result<Plan, PlanError> {
-    match flags.command {
-        Command::Init(Init { dir, valid }) => Ok(Plan::Init { files: Files::new(dir), valid: validity(valid)? }),
-        Command::Issue(Issue { role, name, dir, valid }) => {
-            let name = name.unwrap_or_else(|| role.name().to_owned());
-            if !is_name(&name) {
-                return Err(PlanError::Name(name));
-            }
-            Ok(Plan::Issue { files: Files::new(dir), role, name, valid: validity(valid)? })
-        }
+pub(crate) fn plan(Flags { command }: Flags) -> Result<Command, PlanError> {
+    if let Command::Issue { name: Some(name), .. } = &command
+        && !is_name(name)
+    {
+        return Err(PlanError::Name(name.clone()));
     }
-}
-
-fn validity(valid: DurationText) -> Result<Duration, PlanError> {
-    if (VALID_MIN..=VALID_MAX).contains(&valid.0) { Ok(valid.0) } else { Err(PlanError::Valid(valid)) }
+    let (Command::Init { valid, .. } | Command::Issue { valid, .. }) = &command;
+    if !(VALID_MIN..=VALID_MAX).contains(&valid.0) {
+        return Err(PlanError::Valid(*valid));
+    }
+    Ok(command)
 }
 
 /// Whether `name` can be used for the files `NAME.pem` and `NAME.key`. `ca` cannot, because the authority's own files
 /// have that name.
 fn is_name(name: &str) -> bool {
-    is_plain_name(name) && name.starts_with(|first: char| first.is_ascii_alphanumeric()) && name != "ca"
+    is_plain_name(name) && name.starts_with(|first: char| first.is_ascii_alphanumeric()) && name != AUTHORITY
 }
 
 /// Creates the files, and prints their paths and the next step.
-pub(crate) fn run(plan: Plan) -> Result<(), TlsError> {
-    let output = match plan {
-        Plan::Init { files, valid } => init(files, valid)?,
-        Plan::Issue { files, role, name, valid } => issue(files, role, name, valid)?,
+pub(crate) fn run(command: Command) -> Result<(), TlsError> {
+    let output = match command {
+        Command::Init { dir, valid } => init(Files::new(dir), valid.0)?,
+        Command::Issue { role, name, dir, valid } => {
+            issue(Files::new(dir), role, name.unwrap_or_else(|| role.name().to_owned()), valid.0)?
+        }
     };
     Ok(roadstead_cli_common::exit::print(&output)?)
 }
 
 fn init(files: Files, valid: Duration) -> Result<String, TlsError> {
-    files.ensure_no_authority()?;
+    files.ensure_missing(AUTHORITY)?;
     let authority = Authority::new()?;
     files.write_authority(&authority.certificate(Validity::from_now(valid))?, &authority.key())?;
     let directory = shell_word(files.path().display());
@@ -111,7 +103,7 @@ fn init(files: Files, valid: Duration) -> Result<String, TlsError> {
 }
 
 fn issue(files: Files, role: ProcessRole, name: String, valid: Duration) -> Result<String, TlsError> {
-    files.ensure_not_issued(&name)?;
+    files.ensure_missing(&name)?;
     let (certificate, key) = files.read_authority()?;
     let subject = Subject { roles: vec![role], name: name.clone(), validity: Validity::from_now(valid) };
     let issued = Authority::from_key(&key)?.issue(&subject)?;
@@ -120,7 +112,7 @@ fn issue(files: Files, role: ProcessRole, name: String, valid: Duration) -> Resu
     if let Err(reason) = verify(&certificate, &issued.certificate, role) {
         return Err(TlsError::Mismatch { files, reason });
     }
-    files.write_issued(&name, &issued.certificate, &issued.key)?;
+    files.write(&name, &issued.certificate, &issued.key)?;
     Ok(format!(
         "Issued a certificate of the role {role}:\n\n  {}\n  {}  its private key\n\n\
          Next, use both files with the certificate of the authority. Do not copy the key of the authority:\n\n  {}\n",

@@ -5,7 +5,7 @@
 //! directly as the state of its resource.
 
 #[cfg(test)]
-mod docs;
+mod docs_tests;
 pub mod export;
 mod failure;
 mod hcl;
@@ -43,7 +43,7 @@ The provider is a copy of this program. `roadstead export --format terraform` pr
 pub enum Command {
     /// Copy this program to where `terraform init` finds it
     Install {
-        /// The directory of a file system mirror [default: ~/.terraform.d/plugins]
+        /// Where to install it: a directory that Terraform searches for providers [default: ~/.terraform.d/plugins]
         directory: Option<PathBuf>,
     },
     /// Answer the Terraform process that started this program

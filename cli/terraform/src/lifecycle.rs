@@ -68,7 +68,7 @@ pub(super) trait Resource: Sync {
         Ok(prior.clone())
     }
 
-    async fn delete(&self, server: &Server<'_>, id: u64) -> Result<(), Failure>;
+    async fn delete(&self, server: &Server<'_>, id: u64, prior: &Object) -> Result<(), Failure>;
 }
 
 /// A client of the management API for one Terraform operation. It retries requests, and names the operation in errors.
@@ -112,7 +112,7 @@ impl Server<'_> {
         Ok(self.call(v1::WHOAMI).await?)
     }
 
-    async fn call<T: DeserializeOwned>(&self, request: Request<T>) -> Result<T, ApiError> {
+    pub(super) async fn call<T: DeserializeOwned>(&self, request: Request<T>) -> Result<T, ApiError> {
         let is_repeatable = request.operation.method.as_str() != "POST";
         Ok(with_retries(is_repeatable, || self.api.call(&self.action, request.clone())).await?.into_value())
     }

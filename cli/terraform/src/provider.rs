@@ -170,7 +170,13 @@ impl Provider {
             // The object is read again before it is deleted, to confirm that its ID still refers to the same object.
             // The Terraform plan may have been made without a refresh, or with another API token.
             if let Some(existing) = self.refresh(resource, state.clone().unwrap_or_default()).await? {
-                resource.delete(&self.server("delete", &schema)?, id(&existing.attributes, "id")).await?;
+                resource
+                    .delete(
+                        &self.server("delete", &schema)?,
+                        id(&existing.attributes, "id"),
+                        &prior.unwrap_or_default(),
+                    )
+                    .await?;
             }
             *state = None;
             return Ok(());

@@ -65,6 +65,11 @@ impl World {
         format!("local={}", self.upstream.url())
     }
 
+    /// The full name of an image at the upstream, which stands for no host but its own address.
+    pub(crate) fn full_name(&self, image: &str) -> String {
+        format!("{}/{image}", self.upstream.url().split_once("://").unwrap().1)
+    }
+
     /// `roadstead serve` on free ports with this world's data directory; upstreams on this machine are allowed.
     pub(crate) fn serve(&self, args: &[&str]) -> Command {
         let mut all = vec!["serve", "--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0", "--data-dir", "data"];

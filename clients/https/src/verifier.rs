@@ -194,10 +194,11 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let leaf = EndEntityCert::try_from(der).map_err(|error| refusal(error, FailedCheck::Leaf))?;
-        leaf.verify_is_valid_for_subject_name(host).map_err(|error| refusal(error, FailedCheck::Leaf))?;
+        let refuse_leaf = |error| refusal(error, FailedCheck::Leaf);
+        let leaf = EndEntityCert::try_from(der).map_err(refuse_leaf)?;
+        leaf.verify_is_valid_for_subject_name(host).map_err(refuse_leaf)?;
         if self.trusted().any(|trusted| trusted == der) {
-            check_alone(der, now).map_err(|error| refusal(error, FailedCheck::Leaf))?;
+            check_alone(der, now).map_err(refuse_leaf)?;
         } else {
             self.verify_chain(&leaf, intermediates, now).map_err(|error| refusal(error, FailedCheck::Chain))?;
         }

@@ -63,6 +63,7 @@ resource "roadstead_upstream" "quay" {
   group_id               = roadstead_group.payments.id
   name                   = "quay"
   url                    = "https://quay.io"
+  host_only              = true
   cache_validity_seconds = 3600
 
   rules = [
@@ -79,6 +80,14 @@ resource "roadstead_registry" "ci" {
     roadstead_upstream.internal.id,
     data.roadstead_upstream.docker_hub.id,
     roadstead_upstream.quay.id,
+  ]
+}
+
+resource "roadstead_rules" "payments" {
+  group_id = roadstead_group.payments.id
+
+  rules = [
+    { effect = "cooldown", image = "docker.io/**", delay = "3d" },
   ]
 }
 

@@ -280,7 +280,7 @@ affinity: {{- toYaml . | nindent 2 }}
   {{- end }}
   {{- $_ := set $default "upstreams" (concat ($default.upstreams | default list) $unlisted) }}
 {{- end }}
-{{- toJson (dict "upstream" $upstreams "registry" $registries) }}
+{{- toJson (dict "upstream" $upstreams "registry" $registries "group" .Values.groups) }}
 {{- end }}
 
 {{- define "roadstead.gatewayToml" -}}

@@ -34,7 +34,7 @@ the nodes are ready, and they are ready only in a cluster. */}}
 {{- end }}
 {{- $declared := include "roadstead.declared" . | fromJson }}
 {{- include "roadstead.integers" $declared }}
-{{- $applies := and (not .Values.join.nodes) (or $declared.registry $declared.upstream) }}
+{{- $applies := and (not .Values.join.nodes) (or $declared.registry $declared.upstream $declared.group) }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:

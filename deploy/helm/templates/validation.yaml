@@ -43,8 +43,8 @@
 {{- end }}
 
 {{- if .Values.join.nodes }}
-  {{- if or .Values.registries .Values.prune .Values.restore }}
-    {{- fail "with join.nodes, remove registries, prune and restore: they belong to the first release" }}
+  {{- if or .Values.registries .Values.groups .Values.prune .Values.restore }}
+    {{- fail "with join.nodes, remove registries, groups, prune and restore: they belong to the first release" }}
   {{- end }}
   {{- if gt $replicas 1 }}
     {{- fail "with join.nodes, set nodes.replicas to 0 (only gateways) or 1 (a learner): the voters belong to the first release" }}

@@ -11,7 +11,6 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
 
 /// A change as the audit log records it.
-#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct AuditedChange {
     /// The name of the action, such as `upstream.test`.
     pub(super) action: &'static str,
@@ -60,11 +59,13 @@ pub(super) fn taken_over(region: &RegionId) -> AuditedChange {
 }
 
 /// The ID of the object that a command has created.
-fn created_id(outcome: &Outcome) -> Option<u64> {
+pub(super) fn created_id(outcome: &Outcome) -> Option<u64> {
     match outcome {
         Outcome::GroupCreated(id) => Some(id.0),
         Outcome::UpstreamCreated { upstream, .. } | Outcome::UnlinkedUpstreamCreated(upstream) => Some(upstream.0),
+        Outcome::RegistryCreated { registry, .. } => Some(registry.0),
         Outcome::Linked { link, .. } => Some(link.0),
+        Outcome::SigningKeyAdded(id) => Some(id.0),
         Outcome::TokenCreated(id) => Some(id.0),
         Outcome::IdentityProviderPut(id) => Some(id.0),
         Outcome::ClaimRulePut(id) => Some(id.0),
@@ -79,10 +80,7 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
         let row = snapshot.registries.get(&id).map(|view| &view.registry);
         change(action, Some(id.0), row.map(|row| row.name.as_str()), row.map(|row| row.group))
     };
-    let find_upstream = |id: UpstreamId| {
-        let all = snapshot.registries.values().flat_map(|view| &view.upstreams);
-        all.map(|view| &view.upstream).find(|row| row.id == id)
-    };
+    let find_upstream = |id: UpstreamId| snapshot.upstreams().map(|view| &view.upstream).find(|row| row.id == id);
     let upstream = |action, id: UpstreamId| {
         let row = find_upstream(id);
         change(action, Some(id.0), row.map(|row| row.settings.name.as_str()), row.map(|row| row.group))
@@ -91,14 +89,12 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
     let created = outcome.and_then(created_id);
     match command {
         Command::CreateGroup(path) => change("group.create", created, Some(path.as_str()), created.map(GroupId)),
+        Command::ChangeRules { group, .. } => change("group.update", Some(group.0), None, Some(*group)),
         Command::DeleteGroup(id) => change("group.delete", Some(id.0), None, Some(*id)),
         Command::ReleasePrefix(prefix) => change("prefix.release", None, Some(prefix.as_str()), None),
         Command::CreateRegistry(create) => {
-            let (id, group) = match outcome {
-                Some(Outcome::RegistryCreated { registry, group }) => (Some(registry.0), Some(*group)),
-                _ => (None, None),
-            };
-            change("registry.create", id, Some(create.name.as_str()), group)
+            let group = if let Some(Outcome::RegistryCreated { group, .. }) = outcome { Some(*group) } else { None };
+            change("registry.create", created, Some(create.name.as_str()), group)
         }
         Command::UpdateRegistry(update) => registry("registry.update", update.id),
         Command::ReplaceLinks { registry: id, .. } => registry("registry.update", *id),

@@ -69,7 +69,7 @@ pub(super) fn complete(
     change.values =
         after.map(|after| differences(&old, &new).into_iter().chain(password(&change.object, before, after)).collect());
 
-    // For a registry or an upstream, the added and removed rules are computed again from the stored configuration.
+    // For a group or an upstream, the added and removed rules are computed again from the stored configuration.
     // Another client may have changed the rules after the request handler read them.
     if let Some(values) = &change.values
         && let Some(mut old) = rules(&change.object, before)
@@ -87,7 +87,7 @@ pub(super) fn complete(
 fn rules(object: &ObjectLine, all: &Configuration) -> Option<Vec<Rule>> {
     let id = object.id?;
     match object.kind.as_str() {
-        "registry" => Some(all.registry(RegistryId(id))?.rules.to_vec()),
+        "group" => Some(all.groups.iter().find(|group| group.id.0 == id)?.rules.to_vec()),
         "upstream" => Some(all.upstream(UpstreamId(id))?.settings.rules.as_slice().to_vec()),
         _ => None,
     }
@@ -137,7 +137,10 @@ fn texts(items: &[impl ToString]) -> Value {
 fn settings(change: &AuditedChange, all: &Configuration) -> Option<Value> {
     let id = change.object.id;
     Some(match change.object.kind.as_str() {
-        "group" => json!({ "name": group_path(all, GroupId(id?)) }),
+        "group" => {
+            let group = all.groups.iter().find(|group| Some(group.id.0) == id)?;
+            json!({ "name": group.path, "rules": texts(&group.rules.to_vec()) })
+        }
         "link" => json!({ "upstreams": lookup_order(all, all.registry(RegistryId(change.related.last()?.id?))?) }),
         "registry" => registry_settings(all, all.registry(RegistryId(id?))?),
         "upstream" => upstream_settings(&all.upstream(UpstreamId(id?))?.into()),
@@ -188,7 +191,6 @@ fn registry_settings(all: &Configuration, registry: &Registry) -> Value {
         "anonymous_pull": registry.anonymous_pull,
         "official_images": registry.official_images,
         "upstreams": lookup_order(all, registry),
-        "rules": texts(&registry.rules.to_vec()),
         "warm_up_images": warm_up["images"],
         "warm_up_platforms": warm_up["platforms"],
         "warm_up_every_hours": warm_up["every_hours"],

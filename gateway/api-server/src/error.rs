@@ -1,9 +1,9 @@
 //! Renders all errors of the management API, with the statuses and bodies that GitLab's API uses.
 
-use axum::body::Body;
-use axum::response::Response;
-use http::header::{ALLOW, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
-use http::{HeaderValue, StatusCode};
+use axum::Json;
+use axum::response::{AppendHeaders, IntoResponse, Response};
+use http::StatusCode;
+use http::header::{ALLOW, RETRY_AFTER, WWW_AUTHENTICATE};
 use roadstead_api::spec::FieldError;
 use roadstead_base::http_server::request_body::BodyError;
 use roadstead_proto::error::ErrorCode;
@@ -94,33 +94,24 @@ impl From<Refusal> for ApiError {
         match (refusal.code(), refusal.field()) {
             _ if refusal == Refusal::Changed => Self::Changed,
             (ErrorCode::NotFound, _) => Self::NotFound,
-            (_, Some(field)) => Self::field(field, refusal),
-            (_, None) => Self::field("base", refusal),
+            (_, field) => Self::field(field.unwrap_or("base"), refusal),
         }
     }
 }
 
-pub(super) fn render(error: &ApiError) -> Response {
-    let (status, body) = rendering(error);
-    let mut response = Response::new(Body::from(body.to_string()));
-    *response.status_mut() = status;
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    match error {
-        ApiError::Unauthorized => {
-            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"roadstead\""));
-        }
-        ApiError::Method(allowed) => {
-            if let Ok(allowed) = HeaderValue::from_str(allowed) {
-                headers.insert(ALLOW, allowed);
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        let (status, body) = rendering(&self);
+        let header = match self {
+            Self::Unauthorized => Some((WWW_AUTHENTICATE, "Bearer realm=\"roadstead\"".to_owned())),
+            Self::Method(allowed) => Some((ALLOW, allowed)),
+            _ if status == StatusCode::SERVICE_UNAVAILABLE => {
+                Some((RETRY_AFTER, limits::RETRY_AFTER_DEFAULT.as_secs().to_string()))
             }
-        }
-        _ if status == StatusCode::SERVICE_UNAVAILABLE => {
-            headers.insert(RETRY_AFTER, limits::RETRY_AFTER_DEFAULT.as_secs().into());
-        }
-        _ => {}
+            _ => None,
+        };
+        (status, AppendHeaders(header), Json(body)).into_response()
     }
-    response
 }
 
 fn message(status: StatusCode, text: impl std::fmt::Display) -> (StatusCode, Value) {
@@ -136,6 +127,8 @@ fn malformed(text: &str) -> (StatusCode, Value) {
 }
 
 fn rendering(error: &ApiError) -> (StatusCode, Value) {
+    let internal =
+        || message(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error: the gateway's log has the cause");
     match error {
         ApiError::Unauthorized => message(StatusCode::UNAUTHORIZED, "Unauthorized"),
         ApiError::Forbidden => message(StatusCode::FORBIDDEN, "Forbidden"),
@@ -161,14 +154,12 @@ fn rendering(error: &ApiError) -> (StatusCode, Value) {
                 ErrorCode::Unavailable | ErrorCode::NotLeader => unavailable(
                     "the metadata nodes are unavailable or have a full disk; a change may or may not have been made",
                 ),
-                _ => {
-                    message(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error: the gateway's log has the cause")
-                }
+                _ => internal(),
             }
         }
         ApiError::Internal(error) => {
             warn!(%error, "a management request failed");
-            message(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error: the gateway's log has the cause")
+            internal()
         }
     }
 }

@@ -47,7 +47,7 @@ impl ListedImage {
 pub(super) struct ImagePulls {
     pub(super) tags: BTreeMap<Tag, u64>,
     pub(super) teams: BTreeMap<String, u64>,
-    /// Maps each pulled tag to the hardened image that could replace it, written as `[host/]repository:tag`.
+    /// Maps each pulled tag to the hardened image that could replace it, by its full name and tag.
     pub(super) counterparts: BTreeMap<String, String>,
 }
 
@@ -144,8 +144,8 @@ impl ImageListing {
 
     /// Finds a repository for a "did you mean" hint. Its name, or the last segment of its name, differs from `text` by
     /// at most one typing error.
-    pub(super) fn similar(&self, text: &str) -> Option<&RepositoryName> {
-        self.images.keys().map(|(name, _)| name).find(|name| {
+    pub(super) fn similar(&self, text: &str) -> Option<&ImageKey> {
+        self.images.keys().find(|(name, _)| {
             let mut spellings = name.as_str().rsplit('/').take(1).chain([name.as_str()]);
             spellings.any(|spelling| is_typing_error(spelling.as_bytes(), text.as_bytes()))
         })

@@ -20,7 +20,7 @@ mod progress;
 mod reply;
 pub mod report_cache;
 mod router;
-mod rule_trial;
+mod rules;
 pub mod services;
 mod v1;
 pub mod v4;
@@ -43,7 +43,7 @@ fn routes() -> Vec<Route> {
 
 /// All endpoints that have a handler.
 pub fn endpoints() -> Vec<Operation> {
-    routes().into_iter().map(|route| Operation::clone(&route.endpoint)).collect()
+    routes().into_iter().map(|route| route.endpoint).collect()
 }
 
 /// Answers requests below `/api`.

@@ -1,7 +1,6 @@
 //! Pagination of lists, with the parameters and headers of GitLab's API.
 
-use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
-use roadstead_api::endpoints_and_roles::PageFields;
+use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use roadstead_proto::limits;
 
 /// The default number of entries per page, as in GitLab's API.
@@ -24,11 +23,11 @@ pub(super) struct ListExtent {
 
 impl PageParams {
     /// The requested page. An invalid number is replaced by the nearest valid one, as in GitLab.
-    pub(super) fn new(fields: PageFields) -> Self {
+    pub(super) fn new(page: Option<i64>, per_page: Option<i64>) -> Self {
         let nearest = |number: i64| u64::try_from(number).unwrap_or(0).max(1);
         Self {
-            page: fields.page.map_or(1, nearest),
-            per_page: fields.per_page.map_or(PER_PAGE_DEFAULT, nearest).min(limits::PER_PAGE_MAX as u64),
+            page: page.map_or(1, nearest),
+            per_page: per_page.map_or(PER_PAGE_DEFAULT, nearest).min(limits::PER_PAGE_MAX as u64),
         }
     }
 
@@ -73,9 +72,7 @@ impl PageParams {
         let links = others.into_iter().filter_map(|(page, relation)| {
             Some(format!("<{base}{}>; rel=\"{relation}\"", of_page(uri, page?, per_page)))
         });
-        if let Ok(links) = HeaderValue::from_str(&links.collect::<Vec<_>>().join(", ")) {
-            headers.insert(header::LINK, links);
-        }
+        put("link", links.collect::<Vec<_>>().join(", "));
         headers
     }
 }

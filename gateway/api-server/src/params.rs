@@ -12,7 +12,7 @@ use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use multer::Multipart;
 use roadstead_api::endpoints_and_roles::{Parameter, ParameterLocation};
-use roadstead_api::schema::{SchemaError, UnknownKeys, conform};
+use roadstead_api::schema::{SchemaError, UnknownKeys, conform, has_type};
 use serde_json::{Map, Value};
 
 use crate::error::ApiError;
@@ -63,23 +63,17 @@ pub(super) async fn read(
             None => {}
         }
     }
-    let mut changeable = parameters.iter().filter(|one| one.location == ParameterLocation::Body).peekable();
-    if head.method == Method::PATCH && changeable.peek().is_some() {
-        let names: Vec<&str> = changeable.map(|one| one.name.as_str()).collect();
-        if !names.iter().any(|name| values.contains_key(*name)) {
-            let names = names.join(", ");
-            return Err(ApiError::Malformed(format!("{names} are missing, at least one parameter must be provided")));
-        }
+    let changeable = parameters.iter().filter(|one| one.location == ParameterLocation::Body);
+    let names: Vec<&str> = changeable.map(|one| one.name.as_str()).collect();
+    if head.method == Method::PATCH && !names.is_empty() && !names.iter().any(|name| values.contains_key(*name)) {
+        let names = names.join(", ");
+        return Err(ApiError::Malformed(format!("{names} are missing, at least one parameter must be provided")));
     }
     Ok(values)
 }
 
 fn is_empty_number(schema: &Value, value: &Value) -> bool {
-    let is_number = match &schema["type"] {
-        Value::Array(types) => types.iter().any(|one| one == "integer"),
-        one => one == "integer",
-    };
-    is_number && value.as_str().is_some_and(|text| text.trim().is_empty())
+    has_type(schema, "integer") && value.as_str().is_some_and(|text| text.trim().is_empty())
 }
 
 async fn fields_of_body(head: &Parts, body: &Bytes) -> Result<Map<String, Value>, ApiError> {

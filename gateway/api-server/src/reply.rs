@@ -1,7 +1,7 @@
 //! Successful answers.
 
 use axum::body::Body;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue};
 use roadstead_api::endpoints_and_roles::Operation;
@@ -38,11 +38,7 @@ impl Reply {
     }
 
     pub(super) fn render(self, endpoint: &Operation) -> Response {
-        let mut response = Response::new(self.body);
-        *response.status_mut() = endpoint.success;
-        *response.headers_mut() = self.headers;
         // Answers depend on the caller, so they must not be cached.
-        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-        response
+        (endpoint.success, self.headers, [(CACHE_CONTROL, "no-store")], self.body).into_response()
     }
 }

@@ -1,23 +1,23 @@
 //! Handles a request: verifies the caller, reads the parameters, calls the handler and renders the answer.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::sync::{Arc, LazyLock, OnceLock};
 
-use axum::Router;
 use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
-use axum::response::{IntoResponse as _, Response};
-use axum::routing::{MethodFilter, MethodRouter, get, on};
+use axum::extract::{Path, Request, State};
+use axum::response::Response;
+use axum::routing::{MethodFilter, MethodRouter, get};
+use axum::{Extension, Router};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
-use http::{Extensions, HeaderValue, Request, Uri};
+use http::{HeaderValue, Uri};
 use roadstead_access::authentication::AuthenticatedPrincipal;
 use roadstead_access::authentication::error::AuthError;
 use roadstead_access::authentication::tokens_without_nodes::is_disconnected_too_long;
-use roadstead_api::endpoints_and_roles::{Endpoint, Operation, PageFields, Parameter};
+use roadstead_api::endpoints_and_roles::{Endpoint, Operation, Parameter};
 use roadstead_base::http_server::{Authentication, Authorized, IncomingRequest, request_body};
 use roadstead_base::limits::buffer_memory::{Buffer, BufferOwner};
 use roadstead_proto::configuration::token::Role;
@@ -25,7 +25,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use crate::call::{Call, FromCall};
-use crate::error::{ApiError, render};
+use crate::error::ApiError;
 use crate::pagination::PageParams;
 use crate::reply::Reply;
 use crate::services::{Common, DiagnosisServices, Services};
@@ -34,6 +34,8 @@ use crate::{openapi, params, presented_token};
 /// A type-erased handler. Its last argument holds the parameters of the query or body as a JSON object.
 type Handler<C = Call> =
     Arc<dyn Fn(C, &Services, Map<String, Value>) -> BoxFuture<'static, Result<Reply, ApiError>> + Send + Sync>;
+
+type PathParameters = Result<Path<HashMap<String, String>>, PathRejection>;
 
 /// A call without credentials.
 pub(super) struct AnonymousCall {
@@ -47,10 +49,10 @@ pub(super) struct AnonymousCall {
 /// An endpoint and its handler.
 #[derive(Clone)]
 pub(super) struct Route {
-    pub(super) endpoint: Arc<Operation>,
+    pub(super) endpoint: Operation,
     /// The endpoint's parameters. They are generated from its schema on first use, because generating them for all
     /// endpoints would slow down the start of the process.
-    parameters: Arc<OnceLock<Vec<Parameter>>>,
+    parameters: OnceLock<Vec<Parameter>>,
     handler: Handler,
     /// The handler for calls without credentials. Most endpoints have none, and refuse such calls.
     anonymous: Option<Handler<AnonymousCall>>,
@@ -66,7 +68,7 @@ impl Route {
         F: Future<Output = Result<Reply, ApiError>> + Send + 'static,
     {
         let handler: Handler = Arc::new(move |call, services, _| Box::pin(handler(C::from_call(call, services))));
-        Self { endpoint: Arc::new(endpoint.operation), parameters: Arc::default(), handler, anonymous: None }
+        Self { endpoint: endpoint.operation, parameters: OnceLock::new(), handler, anonymous: None }
     }
 
     /// An endpoint whose handler takes the parameters of the query or body as a `T`.
@@ -78,12 +80,8 @@ impl Route {
         T: DeserializeOwned + 'static,
         F: Future<Output = Result<Reply, ApiError>> + Send + 'static,
     {
-        Self {
-            endpoint: Arc::new(endpoint.operation),
-            parameters: Arc::default(),
-            handler: parsing(move |call, services, fields| handler(C::from_call(call, services), fields)),
-            anonymous: None,
-        }
+        let handler: Handler = parsing(move |call, services, fields| handler(C::from_call(call, services), fields));
+        Self { endpoint: endpoint.operation, parameters: OnceLock::new(), handler, anonymous: None }
     }
 
     /// Adds a handler for calls without credentials. It may be used only on a GET endpoint whose parameters are all in
@@ -110,49 +108,34 @@ where
 }
 
 pub(super) fn router(services: Arc<Services>, routes: Vec<Route>) -> Router {
-    let endpoints: Vec<Operation> = routes.iter().map(|route| Operation::clone(&route.endpoint)).collect();
+    let endpoints: Vec<Operation> = routes.iter().map(|route| route.endpoint.clone()).collect();
     // The OpenAPI document is built when it is first requested. Most gateways never serve it, and building it takes
     // longer than all the rest of the gateway's start-up.
     let document = Arc::new(LazyLock::new(move || Bytes::from(openapi::document(&endpoints).to_string())));
     let mut by_path: HashMap<&'static str, (MethodRouter<Arc<Services>>, Vec<String>)> = HashMap::new();
-    for route in routes {
-        let path = route.endpoint.path;
-        let method = route.endpoint.method.clone();
-        let (methods, names) = by_path.remove(path).unwrap_or_default();
-        let Ok(filter) = MethodFilter::try_from(method.clone()) else { continue };
+    for route in routes.into_iter().map(Arc::new) {
+        let Ok(filter) = MethodFilter::try_from(route.endpoint.method.clone()) else { continue };
+        let (methods, names) = by_path.entry(route.endpoint.path).or_default();
+        names.push(route.endpoint.method.to_string());
         let answer = move |State(services): State<Arc<Services>>,
-                           path: Result<Path<HashMap<String, String>>, PathRejection>,
-                           request: Request<axum::body::Body>| {
-            let route = route.clone();
-            async move {
-                match answer(services, &route, path, request).await {
-                    Ok(reply) => reply.render(&route.endpoint),
-                    Err(error) => render(&error),
-                }
-            }
+                           Extension(origin): Extension<RequestOrigin>,
+                           path: PathParameters,
+                           request: Request| async move {
+            answer(&services, &route, origin, path, request).await.map(|reply| reply.render(&route.endpoint))
         };
-        let mut names = names;
-        names.push(method.to_string());
-        by_path.insert(path, (methods.merge(on(filter, answer)), names));
+        *methods = std::mem::take(methods).on(filter, answer);
     }
+    let describe = move || async move { ([(CONTENT_TYPE, "application/json")], Bytes::clone(&document)) };
+    by_path.insert(openapi::PATH, (get(describe), vec!["GET".to_owned()]));
     let mut router = Router::new();
     for (path, (methods, names)) in by_path {
-        let allowed = names.join(", ");
-        let other = move || async move { not_for(&allowed) };
-        router = router.route(path, methods.fallback(other));
+        router = router.route(path, methods.fallback(move || async move { ApiError::Method(names.join(", ")) }));
     }
-    let describe =
-        move || async move { ([(CONTENT_TYPE, "application/json")], Bytes::clone(&document)).into_response() };
-    let router = router.route(openapi::PATH, get(describe).fallback(|| async { not_for("GET") }));
-    router.fallback(|| async { render(&ApiError::NotFound) }).with_state(services)
-}
-
-fn not_for(allowed: &str) -> Response {
-    render(&ApiError::Method(allowed.to_owned()))
+    router.fallback(|| async { ApiError::NotFound }).with_state(services)
 }
 
 /// Returns the URI without the trailing slash of its path, or `None` if the path has no trailing slash.
-pub(super) fn without_last_slash(uri: &Uri) -> Option<Uri> {
+fn without_last_slash(uri: &Uri) -> Option<Uri> {
     let path = uri.path().strip_suffix('/').filter(|path| !path.is_empty())?;
     let target = match uri.query() {
         Some(query) => format!("{path}?{query}"),
@@ -162,30 +145,26 @@ pub(super) fn without_last_slash(uri: &Uri) -> Option<Uri> {
 }
 
 async fn answer(
-    services: Arc<Services>,
+    services: &Services,
     route: &Route,
-    path: Result<Path<HashMap<String, String>>, PathRejection>,
-    request: Request<axum::body::Body>,
+    origin: RequestOrigin,
+    path: PathParameters,
+    request: Request,
 ) -> Result<Reply, ApiError> {
     let (head, body) = request.into_parts();
     let parameters = route.parameters.get_or_init(|| route.endpoint.parameters());
     let unknown = route.endpoint.unknown_parameters();
     if let Some(handler) = route.anonymous.as_ref().filter(|_| presented_token::presented(&head).is_none()) {
         let parameters = params::read(parameters, unknown, &HashMap::new(), &head, &Bytes::new()).await?;
-        let is_anonymous_pull_on = services.common.anonymous_pull.applies(&head);
-        return handler(
-            AnonymousCall {
-                common: Arc::clone(&services.common),
-                services: Arc::clone(&services.diagnosis),
-                client: client_of(&head.extensions),
-                is_anonymous_pull_on,
-            },
-            &services,
-            parameters,
-        )
-        .await;
+        let call = AnonymousCall {
+            common: Arc::clone(&services.common),
+            services: Arc::clone(&services.diagnosis),
+            client: origin.client,
+            is_anonymous_pull_on: services.common.anonymous_pull.applies(&head),
+        };
+        return handler(call, services, parameters).await;
     }
-    let caller = signed_in(&services, &head).await?;
+    let caller = signed_in(services, &head, &origin).await?;
     let path = match path {
         Ok(Path(path)) => path,
         Err(PathRejection::MissingPathParams(_)) => HashMap::new(),
@@ -208,37 +187,35 @@ async fn answer(
         return Err(ApiError::Forbidden);
     }
     let id = parameters.remove("id").unwrap_or_default();
-    let page = ["page", "per_page"].map(|name| parameters.get(name).and_then(Value::as_i64));
-    let page = PageFields { page: page[0], per_page: page[1] };
-    let request = head.extensions.get::<RequestOrigin>().map(|origin| origin.id.clone());
+    let [page, per_page] = ["page", "per_page"].map(|name| parameters.get(name).and_then(Value::as_i64));
     let call = Call {
         base: services.router.public_url.of(&head),
         common: Arc::clone(&services.common),
         caller,
         id,
-        page: PageParams::new(page),
+        page: PageParams::new(page, per_page),
         fields: parameters.keys().cloned().collect(),
         uri: head.uri,
         role: route.endpoint.role,
-        request: request.unwrap_or_else(|| HeaderValue::from_static("-")),
+        request: origin.id,
         about: OnceLock::new(),
     };
-    (route.handler)(call, &services, parameters).await
+    (route.handler)(call, services, parameters).await
 }
 
 /// The parts of an [`IncomingRequest`] that are passed through the router as a request extension.
-#[derive(Debug, Clone)]
-pub(super) struct RequestOrigin {
+#[derive(Clone)]
+struct RequestOrigin {
     id: HeaderValue,
     client: IpAddr,
     authorized: Authorized,
 }
 
-fn client_of(extensions: &Extensions) -> IpAddr {
-    extensions.get::<RequestOrigin>().map_or(Ipv4Addr::UNSPECIFIED.into(), |origin| origin.client)
-}
-
-async fn signed_in(services: &Services, head: &Parts) -> Result<AuthenticatedPrincipal, ApiError> {
+async fn signed_in(
+    services: &Services,
+    head: &Parts,
+    origin: &RequestOrigin,
+) -> Result<AuthenticatedPrincipal, ApiError> {
     let token = presented_token::presented(head).ok_or(ApiError::Unauthorized)?;
     // A gateway that has long been cut off from the metadata nodes may have missed the revocation of the token.
     if is_disconnected_too_long(&services.common.snapshots) {
@@ -247,15 +224,11 @@ async fn signed_in(services: &Services, head: &Parts) -> Result<AuthenticatedPri
         ));
     }
     let snapshot = services.common.snapshots.current();
-    let origin = head.extensions.get::<RequestOrigin>();
-    let client = client_of(&head.extensions);
-    match services.router.authenticator.sign_in_to_manage(&token, &snapshot, client, services.common.clock.now()).await
-    {
+    let now = services.common.clock.now();
+    match services.router.authenticator.sign_in_to_manage(&token, &snapshot, origin.client, now).await {
         Ok(signed) => {
             services.router.usage.used(&signed);
-            if let Some(origin) = origin {
-                origin.authorized.set(Authentication::SignedIn);
-            }
+            origin.authorized.set(Authentication::SignedIn);
             Ok(signed)
         }
         Err(AuthError::Unavailable(_)) => Err(ApiError::Unavailable(
@@ -263,9 +236,7 @@ async fn signed_in(services: &Services, head: &Parts) -> Result<AuthenticatedPri
         )),
         Err(AuthError::NoRule(_)) => Err(ApiError::Unauthorized),
         Err(AuthError::Malformed | AuthError::Unknown) => {
-            if let Some(RequestOrigin { id, client, .. }) = origin {
-                services.router.refused_sign_ins.add(*client, id).await;
-            }
+            services.router.refused_sign_ins.add(origin.client, &origin.id).await;
             Err(ApiError::Unauthorized)
         }
     }

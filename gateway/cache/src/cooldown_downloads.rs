@@ -63,8 +63,7 @@ impl HeldImages {
     /// them in the background. Returns without waiting.
     pub fn served(&self, permit: &Permit, tag: &Reference, served: &Resolved) {
         let history = served.history.as_deref().unwrap_or_default();
-        let reference = Reference::Digest(served.manifest.digest);
-        let entry = EntryRef { upstream: served.upstream, repository: permit.repository().clone(), reference };
+        let entry = permit.entry(served.upstream, Reference::Digest(served.manifest.digest));
         let key = (entry, history.first().map(|newest| newest.digest));
         if self.started.get(&key).is_some() {
             return;
@@ -116,7 +115,7 @@ async fn platforms_in_use(warm_up: &WarmUp, permit: &Permit, image: &Manifest) -
     let mut platforms = Vec::new();
     for IndexEntry { digest, platform } in manifest::index_entries(&image.bytes) {
         let Some(EntryPlatform { os, architecture, variant }) = platform else { continue };
-        let found = warm_up.metadata.look_up(permit.registry(), permit.repository(), &digest).await;
+        let found = warm_up.metadata.look_up(permit, &digest).await;
         if found.is_ok_and(|found| !found.known.is_empty()) {
             platforms.push(Platform { os, architecture, variant });
         }

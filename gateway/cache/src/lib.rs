@@ -6,8 +6,8 @@
 pub mod apply_pins_and_cooldowns;
 pub mod cluster;
 pub mod cooldown_downloads;
-pub mod digests_of_replaced_images;
 pub mod fetch;
+pub mod history_for_cooldowns;
 pub mod listing;
 pub mod metadata_cache;
 pub mod metrics;

@@ -18,7 +18,6 @@ use roadstead_proto::image::name::Reference;
 use roadstead_proto::limits;
 use tracing::debug;
 
-use crate::fetch::manifests::entry_of;
 use crate::stored_objects::StoreAs;
 use crate::warm_up::WarmUp;
 
@@ -46,7 +45,7 @@ impl SharedContent {
         let repository = permit.repository();
         for view in permit.registry().upstreams.iter().filter(|view| view.upstream.id != by) {
             let Some(child) = metadata.descriptor(view, repository, digest) else { continue };
-            let entry = entry_of(view, repository, Reference::Digest(*digest));
+            let entry = permit.entry(view.upstream.id, Reference::Digest(*digest));
             if metadata.cached(view, repository, digest).is_some() || self.attempts.get(&entry).is_some() {
                 continue;
             }

@@ -1,6 +1,7 @@
 //! Keeps the gateway's in-memory copy of the cluster configuration (the snapshot) up to date. Each change replaces the
 //! snapshot as a whole.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,6 +15,7 @@ use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore};
 use roadstead_proto::time::Monotonic;
 use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::snapshot::Snapshot;
@@ -80,8 +82,8 @@ impl Snapshots {
     pub async fn wait_for(&self, revision: Revision) {
         let mut reached = self.reached.subscribe();
         let applied = reached.wait_for(|reached| *reached >= revision.0);
-        if tokio::time::timeout(READ_YOUR_WRITES, applied).await.is_err() {
-            tracing::warn!(
+        if timeout(READ_YOUR_WRITES, applied).await.is_err() {
+            warn!(
                 revision = revision.0,
                 "this gateway has not received a change of the configuration in time: it still uses the previous one"
             );
@@ -90,9 +92,8 @@ impl Snapshots {
 
     /// Waits for a key that signs tokens. On the first start of a cluster, clients may arrive before the key exists.
     pub async fn wait_for_signing_key(&self) {
-        let mut reached = self.reached.subscribe();
-        let created = reached.wait_for(|_| self.current().signing.current().is_some());
-        let _ = tokio::time::timeout(READ_YOUR_WRITES, created).await;
+        let created = self.wait_until(|snapshot| snapshot.signing.current().is_some());
+        let _ = timeout(READ_YOUR_WRITES, created).await;
     }
 
     /// Waits until `holds` returns true for the current configuration.
@@ -133,7 +134,7 @@ impl Snapshots {
         let mut pause = limits::META_RETRY_PAUSE;
         loop {
             let mut has_received = false;
-            let ended = self.watch_once(&mut revision, &mut has_received, &notify).await;
+            let Err(ended) = self.watch_once(&mut revision, &mut has_received, &notify).await;
             // Reset the backoff if the connection worked for a while. A long pause left over from an earlier outage
             // would delay changes such as the revocation of a token.
             if has_received {
@@ -153,7 +154,7 @@ impl Snapshots {
                 }
                 error => warn!(%error, "the watch of the metadata failed: it is opened again"),
             }
-            tokio::time::sleep(pause).await;
+            sleep(pause).await;
             pause = (pause * 2).min(RETRY_MAX);
         }
     }
@@ -163,29 +164,22 @@ impl Snapshots {
         revision: &mut Revision,
         has_received: &mut bool,
         notify: &(impl Fn(Option<Changed>) + Send + Sync),
-    ) -> MetaError {
-        let mut watch = match self.meta.watch(*revision).await {
-            Ok(watch) => watch,
-            Err(error) => return error,
-        };
+    ) -> Result<Infallible, MetaError> {
+        let mut watch = self.meta.watch(*revision).await?;
         loop {
-            let event = watch.next().await;
-            let change = match event {
-                Ok(WatchEvent::Changed(change)) => change,
-                Ok(WatchEvent::Progress(reached)) => {
+            let change = match watch.next().await? {
+                WatchEvent::Changed(change) => change,
+                WatchEvent::Progress(reached) => {
                     *revision = reached.max(*revision);
                     self.reached.send_replace(revision.0);
                     self.record_event();
                     *has_received = true;
                     continue;
                 }
-                Err(error) => return error,
             };
             match change.kind {
                 Changed::Configuration if self.current().revision < change.revision => {
-                    if let Err(error) = self.reload(change.revision).await {
-                        return error;
-                    }
+                    self.reload(change.revision).await?;
                 }
                 Changed::Configuration => {}
                 changed => notify(Some(changed)),

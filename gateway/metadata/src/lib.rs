@@ -6,5 +6,4 @@ mod node_client;
 pub mod signing_keys;
 pub mod snapshot;
 
-pub use node_client::GrpcMeta;
-pub use node_client::{NodeProbe, NodeProbes};
+pub use node_client::{GrpcMeta, NodeProbe, NodeProbes};

@@ -1,29 +1,26 @@
 //! The configuration in the form that pulls need: built once per change, read by every pull without a lock.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::identity_provider::{ClaimRule, GitLabInstance, IdentityProvider};
 use roadstead_proto::configuration::label::Label;
+use roadstead_proto::configuration::prefix::Prefix;
 use roadstead_proto::configuration::registry::{
     ClaimRuleId, Group, GroupId, Registry, RegistryId, TokenId, UpstreamId,
 };
-use roadstead_proto::configuration::rule::UpstreamPolicy;
+use roadstead_proto::configuration::rule::{GroupRules, UpstreamPolicy};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::{Token, TokenHash};
-use roadstead_proto::configuration::upstream::is_public_or_cloud;
-use roadstead_proto::configuration::upstream::{Credentials, SourceId, Upstream, UpstreamSettings};
+use roadstead_proto::configuration::upstream::{Credentials, SourceId, Upstream};
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::name::RepositoryName;
-use roadstead_proto::image::namespace::Namespace;
-use roadstead_proto::image_reference::ImageReference;
+use roadstead_proto::image::namespace::{HUB, Namespace};
 use tracing::warn;
 
 use super::signing_keys::SigningKeys;
 use roadstead_base::memory::hasher::SeededHasher;
-use roadstead_base::oci::registry_for_prefix::Prefixes;
-use roadstead_base::oci::upstream_for_host::by_namespace;
 use roadstead_base::secrets::encryption::{Keyring, Purpose};
 
 /// The configuration at one revision.
@@ -32,7 +29,8 @@ pub struct Snapshot {
     pub revision: Revision,
     /// Uses a fast hasher, because each pull looks up its registry several times.
     pub registries: HashMap<RegistryId, Arc<RegistryView>, SeededHasher>,
-    pub prefixes: Prefixes,
+    /// The virtual registries by their current and former prefixes. An entry may refer to a deleted registry.
+    pub prefixes: HashMap<Prefix, RegistryId>,
     /// Tokens issued by Roadstead.
     pub tokens: TokenIndex,
     /// Keys for the JWTs that Roadstead issues.
@@ -91,18 +89,19 @@ pub struct RegistryView {
     pub label: Arc<Label>,
     /// The registry's upstreams, in the order in which they are asked.
     pub upstreams: Vec<Arc<UpstreamView>>,
-    /// Whether this view is reduced to one upstream that the client named. Results of such pulls must not be cached for
-    /// the whole registry.
+    /// Whether this view is reduced to the upstreams of one host. Results of such pulls must not be cached for the
+    /// whole registry.
     pub is_narrowed: bool,
     /// Whether any upstream of the registry has rules that allow or deny images, or claims some image names for itself
     /// alone.
     pub has_rules: bool,
-    /// Clients can name a remote registry, such as `docker.io`. For each such name, this holds a view with only the
-    /// upstream that serves it.
-    pub namespaces: HashMap<Namespace, Arc<RegistryView>>,
-    /// The view for image names without a host, such as `team/app`. It leaves out the upstreams that require their host
-    /// in the name, as in `quay.io/team/app`. `None` if no upstream requires that.
-    without_host: Option<Arc<RegistryView>>,
+    /// The rules and pins of the registry's group.
+    pub rules: GroupRules,
+    /// For each host that clients can name, such as `docker.io`, a view with the upstreams that stand for it. The
+    /// group's own upstreams come first. Empty in reduced views.
+    pub hosts: HashMap<String, Arc<RegistryView>, SeededHasher>,
+    /// The two results of [`RegistryView::search`]. `None` in reduced views.
+    searches: Option<[Arc<RegistryView>; 2]>,
 }
 
 /// An upstream as one group (tenant) uses it, with its credentials decrypted. If several groups share an upstream, each
@@ -110,6 +109,8 @@ pub struct RegistryView {
 #[derive(Debug, Clone)]
 pub struct UpstreamView {
     pub upstream: Upstream,
+    /// The start of the full names of the upstream's images, such as `docker.io`.
+    pub host: Arc<str>,
     pub policy: Arc<UpstreamPolicy>,
     /// The upstream's name in logs and metrics. It is made unique across all tenants, so it can reveal which names
     /// other tenants use. It must therefore not appear in responses.
@@ -148,83 +149,69 @@ impl UpstreamCredentials {
 
 impl RegistryView {
     /// Builds a registry from its upstreams in lookup order.
-    pub fn new(registry: Registry, label: Arc<Label>, upstreams: Vec<Arc<UpstreamView>>) -> Self {
-        let registry = Arc::new(registry);
-        let upstreams_by_namespace = by_namespace(registry.group, upstreams.iter().map(|view| &view.upstream));
-        let namespaces = upstreams_by_namespace
-            .into_iter()
-            .filter_map(|(namespace, upstream)| {
-                let view = upstreams.iter().find(|view| view.upstream.id == upstream.id)?;
-                Some((namespace, Arc::new(Self::narrowed(&registry, &label, view))))
-            })
-            .collect();
+    pub fn new(registry: Registry, label: Arc<Label>, upstreams: Vec<Arc<UpstreamView>>, rules: GroupRules) -> Self {
+        let mut by_host = HashMap::<String, Vec<_>>::new();
+        let (own, shared): (Vec<_>, Vec<_>) = upstreams.iter().partition(|view| view.other_group.is_none());
+        for view in own.into_iter().chain(shared) {
+            let naming = view.upstream.naming_for(registry.group);
+            let aliases = naming.namespaces().flat_map(Namespace::aliases).map(|alias| alias.to_string());
+            for host in aliases.chain([naming.host()]).collect::<BTreeSet<_>>() {
+                by_host.entry(host).or_default().push(Arc::clone(view));
+            }
+        }
         let has_rules = upstreams.iter().any(|view| view.has_rules());
-        let whole = Self { registry, label, upstreams, is_narrowed: false, has_rules, namespaces, without_host: None };
-        let asked: Vec<_> =
-            whole.upstreams.iter().filter(|view| !view.upstream.settings.needs_host()).cloned().collect();
-        let without_host = (asked.len() < whole.upstreams.len()).then(|| Arc::new(whole.with_upstreams(asked)));
-        Self { without_host, ..whole }
-    }
-
-    /// The view of this registry for an image name that has this `host` (such as `quay.io`) or no host. `None` if no
-    /// upstream serves the host.
-    pub fn for_host(self: &Arc<Self>, host: Option<&Namespace>) -> Option<&Arc<Self>> {
-        host.map_or(Some(self.without_host.as_ref().unwrap_or(self)), |host| self.namespaces.get(host))
-    }
-
-    /// Splits a name such as `quay.io/team/app` into host and repository. As in Docker, the first segment is a host if
-    /// it contains a dot.
-    ///
-    /// Returns `None` if the name has no host. A repository name may contain a dot too, as in `my.team/app`. So this
-    /// also returns `None` if no upstream serves that host and an upstream's rules claim the whole name.
-    pub fn split_host(&self, name: &RepositoryName) -> Option<(Namespace, RepositoryName)> {
-        let (host, rest) = name.as_str().split_once('/').filter(|(host, _)| host.contains('.'))?;
-        let (host, rest): (Namespace, RepositoryName) = (host.parse().ok()?, rest.parse().ok()?);
-        if !self.namespaces.contains_key(&host) && self.upstreams.iter().any(|view| view.policy.owns(name)) {
-            return None;
-        }
-        let official = if host.is_docker_hub() { rest.official() } else { None };
-        Some((host, official.unwrap_or(rest)))
-    }
-
-    /// The registry reduced to one upstream, which the client named.
-    pub fn narrowed(registry: &Arc<Registry>, label: &Arc<Label>, upstream: &Arc<UpstreamView>) -> Self {
-        Self {
-            registry: Arc::clone(registry),
-            label: Arc::clone(label),
-            upstreams: vec![Arc::clone(upstream)],
-            is_narrowed: true,
-            has_rules: upstream.has_rules(),
-            namespaces: HashMap::new(),
-            without_host: None,
-        }
-    }
-
-    /// The registry reduced to the upstreams whose rules allow a pull.
-    pub fn with_upstreams(&self, upstreams: Vec<Arc<UpstreamView>>) -> Self {
-        let registry = Arc::clone(&self.registry);
-        Self {
-            registry,
-            label: Arc::clone(&self.label),
-            upstreams,
-            namespaces: HashMap::new(),
-            without_host: None,
-            ..*self
-        }
-    }
-
-    /// A client can name the registry host that it wants (`namespace`), which normally restricts the pull to that
-    /// host's upstream. Returns the host if the restriction applies, and `None` otherwise.
-    ///
-    /// It does not apply to `docker.io` if a single upstream serves all names without a host and does not declare which
-    /// registry it mirrors. That upstream is then assumed to mirror Docker Hub.
-    pub fn limiting<'a>(&self, namespace: Option<&'a Namespace>) -> Option<&'a Namespace> {
-        let is_implied = |namespace: &Namespace| {
-            UpstreamSettings::implies_hub(self.upstreams.iter().map(|view| &view.upstream.settings))
-                && namespace.is_docker_hub()
-                && !self.namespaces.contains_key(namespace)
+        let registry = Arc::new(registry);
+        let hosts = HashMap::default();
+        let whole = Self { registry, label, upstreams, is_narrowed: false, has_rules, rules, hosts, searches: None };
+        let hosts = by_host.into_iter().map(|(host, upstreams)| (host, whole.narrowed(upstreams))).collect();
+        let search = |with_hub: bool| {
+            let is_asked =
+                |view: &&Arc<UpstreamView>| !view.upstream.settings.needs_host() && (with_hub || !view.is_hub());
+            Arc::new(whole.with_upstreams(whole.upstreams.iter().filter(is_asked).cloned().collect()))
         };
-        namespace.filter(|namespace| !is_implied(namespace))
+        Self { hosts, searches: Some([search(true), search(false)]), ..whole }
+    }
+
+    /// The upstreams that are asked in order for a name without a host: all that are not `host_only`. Docker Hub is
+    /// left out for a name of one word, because it has no such repositories.
+    pub fn search(self: &Arc<Self>, repository: &RepositoryName) -> &Arc<Self> {
+        self.searches.as_ref().map_or(self, |searches| &searches[usize::from(repository.has_one_segment())])
+    }
+
+    /// The upstreams that stand for the host of the name `host/path`, and the repository that they are asked for.
+    /// `None` if no upstream stands for it.
+    pub fn for_host(&self, host: &str, path: &RepositoryName) -> Option<(&Arc<Self>, RepositoryName)> {
+        if let Some(view) = self.hosts.get(host) {
+            let official = view.upstreams.iter().any(|one| one.is_hub()).then(|| path.official());
+            return Some((view, official.flatten().unwrap_or_else(|| path.clone())));
+        }
+        // An upstream's address may have a path, as in `harbor.example/proxy`. The longest one wins.
+        let name = format!("{host}/{path}");
+        name.rmatch_indices('/').find_map(|(at, _)| Some((self.hosts.get(&name[..at])?, name[at + 1..].parse().ok()?)))
+    }
+
+    /// The registry reduced to the upstreams of one host.
+    pub fn narrowed(&self, upstreams: Vec<Arc<UpstreamView>>) -> Arc<Self> {
+        Arc::new(Self { is_narrowed: true, ..self.with_upstreams(upstreams) })
+    }
+
+    /// The registry reduced to the upstreams that may be asked for a name.
+    /// Allocates nothing if these are all of them.
+    pub fn reduced(self: &Arc<Self>, upstreams: Vec<Arc<UpstreamView>>) -> Arc<Self> {
+        if upstreams.len() < self.upstreams.len() { Arc::new(self.with_upstreams(upstreams)) } else { Arc::clone(self) }
+    }
+
+    fn with_upstreams(&self, upstreams: Vec<Arc<UpstreamView>>) -> Self {
+        Self {
+            registry: Arc::clone(&self.registry),
+            label: Arc::clone(&self.label),
+            is_narrowed: self.is_narrowed,
+            has_rules: upstreams.iter().any(|view| view.has_rules()),
+            upstreams,
+            rules: GroupRules::default(),
+            hosts: HashMap::default(),
+            searches: None,
+        }
     }
 
     /// The upstream with this ID, if it is one of this registry's upstreams.
@@ -264,6 +251,7 @@ impl Snapshot {
                     let policy = Arc::new(view.upstream.settings.shared_policy());
                     Arc::new(UpstreamView {
                         other_group: Some(registry.group),
+                        host: upstream.naming_for(registry.group).host().into(),
                         upstream,
                         policy,
                         ..UpstreamView::clone(view)
@@ -277,12 +265,11 @@ impl Snapshot {
             registries: registries
                 .into_iter()
                 .map(|(id, (registry, linked))| {
-                    (id, Arc::new(RegistryView::new(registry, Arc::clone(&registry_labels[&id.0]), linked)))
+                    let rules = groups.get(&registry.group).map(|group| group.rules.clone()).unwrap_or_default();
+                    (id, Arc::new(RegistryView::new(registry, Arc::clone(&registry_labels[&id.0]), linked, rules)))
                 })
                 .collect(),
-            prefixes: Prefixes(
-                configuration.prefixes.into_iter().map(|claim| (claim.prefix, claim.registry)).collect(),
-            ),
+            prefixes: configuration.prefixes.into_iter().map(|claim| (claim.prefix, claim.registry)).collect(),
             tokens: configuration.tokens.into_iter().collect(),
             signing: SigningKeys::build(configuration.signing_keys, keyring),
             groups,
@@ -305,27 +292,6 @@ fn labels<'a>(
 }
 
 impl Snapshot {
-    /// Splits an image name into host and repository, as a pull from the registry `view` would.
-    ///
-    /// The name may begin with Roadstead's own address and a registry's path prefix, as in
-    /// `cache.example.com/team/alpine`. Both are then removed. A host is taken to be Roadstead's own only if it is not
-    /// a well-known registry and no upstream serves it.
-    pub fn locate(&self, view: &RegistryView, image: ImageReference) -> ImageReference {
-        let may_be_own = view.limiting(image.namespace.as_ref()).is_some_and(|host| {
-            !is_public_or_cloud(host) && self.registries.values().all(|any| !any.namespaces.contains_key(host))
-        });
-        let image = image.with_prefix(|prefix| self.prefixes.get(prefix).filter(|_| may_be_own)).unwrap_or(image);
-        let host = image.namespace.as_ref();
-        let name = host.map_or(Ok(image.repository.clone()), |host| format!("{host}/{}", image.repository).parse());
-        match name.map(|name| (view.split_host(&name), name)) {
-            Ok((Some((host, repository)), _)) => ImageReference { namespace: Some(host), repository, ..image },
-            Ok((None, repository)) if host.is_some_and(|host| host.as_str().contains('.')) => {
-                ImageReference { namespace: None, repository, ..image }
-            }
-            _ => image,
-        }
-    }
-
     /// The path of a group, for logs and metrics.
     pub fn group_path(&self, id: GroupId) -> String {
         self.groups.get(&id).map_or_else(|| id.to_string(), |group| group.path.clone())
@@ -346,7 +312,18 @@ impl UpstreamView {
     /// Builds the view of an upstream for the group (tenant) that owns it.
     pub fn new(upstream: Upstream, label: Arc<Label>, sign_in: UpstreamCredentials) -> Self {
         let policy = Arc::new(upstream.settings.policy());
-        Self { source: upstream.source(), sign_in, upstream, policy, label, other_group: None }
+        let host = upstream.settings.host().into();
+        Self { source: upstream.source(), sign_in, upstream, host, policy, label, other_group: None }
+    }
+
+    /// Whether the upstream stands for Docker Hub.
+    pub fn is_hub(&self) -> bool {
+        *self.host == *HUB
+    }
+
+    /// The full name of a repository at this upstream, such as `docker.io/library/python`.
+    pub fn full_name(&self, repository: &RepositoryName) -> String {
+        [&self.host, "/", repository.as_str()].concat()
     }
 
     /// The group (tenant) whose limits and circuit breakers apply to pulls through this view. For a shared upstream

@@ -22,7 +22,7 @@ use super::api_services::api_services;
 use super::fetch_services::FetchServices;
 use super::services::Services;
 use super::web_interface::is_for_pages;
-use crate::pull::{PullAuthorizer, Puller, UnfinishedRequests};
+use crate::pull::{BlobResponder, ManifestResponder, PullAuthorizer, Puller, UnfinishedRequests};
 use crate::readiness_and_liveness;
 use crate::token_endpoint::TokenEndpoint;
 
@@ -54,8 +54,12 @@ impl PublicHandler {
 }
 
 fn puller(services: &Services) -> Puller {
-    let Services { config, fetch, .. } = services;
-    let FetchServices { client, metadata, snapshots, clock, metrics, .. } = fetch.clone();
+    let Services { config, fetch, blobs, usage, warm_up, .. } = services;
+    let FetchServices { client, metadata, snapshots, clock, metrics, tasks, .. } = fetch.clone();
+    let prefetcher = config
+        .prefetch
+        .map(|settings| Prefetcher::new(Arc::clone(blobs), Arc::clone(&clock), metrics.cache, tasks, settings));
+    let shared = Arc::new(SharedContent::new(Arc::clone(warm_up), Arc::clone(&clock)));
     Puller {
         refused_sign_ins: Arc::clone(&services.refused_sign_ins),
         audit: Arc::clone(&services.audit),
@@ -64,27 +68,38 @@ fn puller(services: &Services) -> Puller {
             unfinished: UnfinishedRequests::new(config.limits.requests_per_client),
             snapshots,
             authenticator: Arc::clone(&services.authenticator),
-            usage: Arc::clone(&services.usage),
+            usage: Arc::clone(usage),
             clock: Arc::clone(&clock),
             public_url: PublicUrl::new(config.public_url.clone()),
             anonymous_pull: config.anonymous_pull,
             mirror_registry: config.mirror_registry,
         },
-        lister: Arc::new(Lister::new(client, metadata, Arc::clone(&clock), Arc::clone(&services.resolver))),
+        lister: Arc::new(Lister::new(
+            client,
+            Arc::clone(&services.meta),
+            metadata,
+            Arc::clone(&clock),
+            Arc::clone(&services.resolver),
+        )),
         resolver: Arc::clone(&services.resolver),
-        blobs: Arc::clone(&services.blobs),
-        prefetcher: config.prefetch.map(|settings| {
-            let FetchServices { clock, tasks, .. } = fetch.clone();
-            Prefetcher::new(Arc::clone(&services.blobs), clock, metrics.cache.clone(), tasks, settings)
-        }),
-        pins_and_cooldowns: Arc::clone(&services.warm_up.pins_and_cooldowns),
-        metadata: Arc::clone(&fetch.metadata),
-        held: HeldImages::new(Arc::clone(&services.warm_up), Arc::clone(&clock)),
-        shared: SharedContent::new(Arc::clone(&services.warm_up), clock),
-        usage: Arc::clone(&services.usage),
+        pins_and_cooldowns: Arc::clone(&warm_up.pins_and_cooldowns),
+        manifests: ManifestResponder {
+            held: HeldImages::new(Arc::clone(warm_up), clock),
+            prefetcher: prefetcher.clone(),
+            shared: Arc::clone(&shared),
+            usage: Arc::clone(usage),
+            metrics: metrics.pulls.clone(),
+        },
+        blobs: BlobResponder {
+            blobs: Arc::clone(blobs),
+            prefetcher,
+            shared,
+            usage: Arc::clone(usage),
+            metrics: metrics.pulls.clone(),
+            redirects: config.redirects.clone(),
+        },
         metrics: metrics.pulls,
         registry_metrics: metrics.registries,
-        redirects: config.redirects.clone(),
     }
 }
 
@@ -127,7 +142,8 @@ impl PublicHandler {
             return None;
         }
         let prefix: Prefix = prefix.parse().ok()?;
-        let registry = self.puller.authorizer.snapshots.current().prefixes.get(prefix.as_str()).unwrap_or(NO_REGISTRY);
+        let registry =
+            self.puller.authorizer.snapshots.current().prefixes.get(prefix.as_str()).copied().unwrap_or(NO_REGISTRY);
         let mut parts = uri.clone().into_parts();
         parts.path_and_query = format!("{}{rest}", ApiBase(Some(registry))).try_into().ok();
         Some((Uri::from_parts(parts).ok()?, prefix))
@@ -141,14 +157,14 @@ impl PublicHandler {
         match request.head.uri.path() {
             "/livez" | "/readyz" => self.probes.answer(request).await,
             path if path.starts_with("/api/") => {
-                self.puller.with_request_limit(request, |request| self.api.answer(request)).await
+                self.puller.authorizer.unfinished.limit(request, |request| self.api.answer(request)).await
             }
             path if ApiBase::split(path).1 == TOKEN_PATH => {
                 let answer = |request| Box::pin(self.token_endpoint.serve(request));
-                self.puller.with_request_limit(request, answer).await
+                self.puller.authorizer.unfinished.limit(request, answer).await
             }
             _ => match self.pages.as_ref().filter(|_| is_for_pages(&request.head)) {
-                Some(pages) => self.puller.with_request_limit(request, |request| pages.answer(request)).await,
+                Some(pages) => self.puller.authorizer.unfinished.limit(request, |request| pages.answer(request)).await,
                 None => self.puller.serve((&request).into()).await,
             },
         }

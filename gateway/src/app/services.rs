@@ -20,6 +20,7 @@ use roadstead_cache::fetch::manifests::ManifestMemory;
 use roadstead_cache::fetch::other_regions::Regions;
 use roadstead_cache::fetch::record::Recorder;
 use roadstead_cache::fetch::spool::SpoolSpace;
+use roadstead_cache::history_for_cooldowns::CooldownHistory;
 use roadstead_cache::metadata_cache::MetadataCache;
 use roadstead_cache::resolve::Resolver;
 use roadstead_cache::stored_objects::StoredObjects;
@@ -110,12 +111,11 @@ impl Services {
         ));
         let usage = Arc::new(UsageLog::new(&meta, Arc::clone(&fetch.clock), config.region.clone()));
         let warm_up = Arc::new(WarmUp {
-            pins_and_cooldowns: Arc::new(PinsAndCooldowns::new(
-                Arc::clone(&resolver),
-                Arc::clone(&meta),
-                Arc::clone(&fetch.snapshots),
-                Arc::clone(&fetch.clock),
-            )),
+            pins_and_cooldowns: Arc::new(PinsAndCooldowns {
+                resolver: Arc::clone(&resolver),
+                recorder: Arc::clone(&fetch.recorder),
+                history: CooldownHistory::new(Arc::clone(&meta), Arc::clone(&fetch.metadata), Arc::clone(&fetch.clock)),
+            }),
             clock: Arc::clone(&fetch.clock),
             resolver: Arc::clone(&resolver),
             blobs: Arc::clone(&blobs),

@@ -132,7 +132,7 @@ impl Gateway {
 
         // Serve clients until `stop` is cancelled and the graceful shutdown has ended.
         let closed = CancellationToken::new();
-        let prefetcher = public.puller.prefetcher.clone();
+        let prefetcher = public.puller.manifests.prefetcher.clone();
         let drain = async {
             stop.cancelled().await;
             info!(delay = ?config.drain_delay, timeout = ?config.drain_timeout, "draining");

@@ -24,7 +24,7 @@ impl Puller {
         principal: Principal,
         request: RequestHead<'_>,
         started: Instant,
-        has_succeeded: bool,
+        is_authorized: bool,
     ) -> Option<AuditedPull> {
         let operation = pull.operation.label();
         let reference = match pull.operation {
@@ -35,7 +35,7 @@ impl Puller {
         let registry = pull.registry.or(self.authorizer.mirror_registry)?;
         Some(AuditedPull {
             request: request.id.clone(),
-            has_access: has_succeeded || self.authorizer.has_access(&principal, registry, request.head),
+            has_access: is_authorized || self.authorizer.has_access(&principal, registry, request.head),
             principal,
             registry,
             repository: pull.repository,
@@ -50,9 +50,22 @@ impl Puller {
 
     /// Wraps the body of a response, so that the pull is written to the audit log when the body ends.
     pub(super) fn audited(&self, response: PullResponse, pull: Option<AuditedPull>) -> Response {
-        let PullResponse { response, cache, upstream, is_image, cause, refusal, warning, redirected_bytes } = response;
+        let PullResponse {
+            response,
+            cache,
+            upstream,
+            is_image,
+            cause,
+            refusal,
+            warning,
+            redirected_bytes,
+            other_image,
+        } = response;
         let status = response.status().as_u16();
-        let Some(pull) = pull.filter(|pull| is_audited(pull, status)) else { return response };
+        let Some(mut pull) = pull.filter(|pull| is_audited(pull, status)) else { return response };
+        if let Some(other) = other_image {
+            other.rename(&mut pull);
+        }
         let digest = response.headers().get(DOCKER_CONTENT_DIGEST).cloned();
         let outcome =
             PullOutcome { status, cache, upstream, digest, is_image, error: cause, refusal, warning, redirected_bytes };

@@ -17,7 +17,7 @@ use roadstead_cache::fetch::blobs::Blobs;
 use roadstead_cache::fetch::client_body::ClientBody;
 use roadstead_cache::fetch::prefetch::Prefetcher;
 use roadstead_cache::record_use_of_shared_layers::SharedContent;
-use roadstead_proto::cache::entry::EntryRef;
+use roadstead_cache::resolve::ServeError;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::media_type::OCTET_STREAM;
@@ -26,43 +26,38 @@ use roadstead_proto::limits;
 use roadstead_records::statistics::UsageLog;
 
 use super::bucket_redirect;
-use super::error::{PullError, RequestedContent};
 use super::metrics::PullMetrics;
 use super::multipart::Multipart;
-use super::not_found_hint::{fetch_error, image_name};
 use super::range::{self, Selection};
 use super::request_and_response_types::{PullResponse, RequestHead};
 use super::respond::{ResponseHead, accept_ranges, not_modified, redirected, respond, stream, unchanged};
 
 /// Responds to requests for blobs.
-pub(super) struct BlobResponder<'a> {
-    pub(super) blobs: &'a Arc<Blobs>,
-    pub(super) prefetcher: Option<&'a Arc<Prefetcher>>,
-    pub(super) shared: &'a SharedContent,
-    pub(super) usage: &'a UsageLog,
-    pub(super) metrics: &'a PullMetrics,
-    pub(super) redirects: Option<&'a Redirects>,
-    /// The authorisation of the request. It is checked again if the configuration changes while the client reads the
-    /// body.
-    pub(super) ongoing: OngoingPermit,
+pub(crate) struct BlobResponder {
+    pub(crate) blobs: Arc<Blobs>,
+    /// `None` if prefetching is off.
+    pub(crate) prefetcher: Option<Arc<Prefetcher>>,
+    pub(crate) shared: Arc<SharedContent>,
+    pub(crate) usage: Arc<UsageLog>,
+    pub(crate) metrics: PullMetrics,
+    pub(crate) redirects: Option<Redirects>,
 }
 
-impl BlobResponder<'_> {
+impl BlobResponder {
+    /// `ongoing` checks `permit` again if the configuration changes while the client reads the body.
     pub(super) async fn respond(
         &self,
         permit: &Permit,
+        ongoing: &OngoingPermit,
         digest: &Digest,
         request: RequestHead<'_>,
-    ) -> Result<PullResponse, PullError> {
+    ) -> Result<PullResponse, ServeError> {
         let Parts { method, headers, uri, .. } = request.head;
-        let failed = |error| {
-            fetch_error(permit, RequestedContent::Blob, image_name(permit, &Reference::Digest(*digest)), None, error)
-        };
         let content_headers = blob_headers(digest);
         // A HEAD request, or a conditional request for a blob that the client already has, needs only the size. No
         // download is started.
         if method == Method::HEAD || not_modified(headers, &content_headers) {
-            let (size, status) = self.blobs.size(permit, digest).await.map_err(failed)?;
+            let (size, status) = self.blobs.size(permit, digest).await?;
             let head = head(&content_headers, status, size);
             let response = if not_modified(headers, &head.content_headers) {
                 unchanged(&head)
@@ -71,7 +66,7 @@ impl BlobResponder<'_> {
             };
             return Ok(PullResponse::new(accept_ranges(response), status, None));
         }
-        let mut source = self.blobs.find(permit, digest, &[]).await.map_err(failed)?;
+        let mut source = self.blobs.find(permit, digest, &[]).await?;
         let selection = match range::requested(headers, content_headers.etag()) {
             None => Selection::Whole,
             Some(ranges) => self.select(permit, digest, &mut source, ranges).await?,
@@ -93,7 +88,7 @@ impl BlobResponder<'_> {
             Selection::Part(range) => vec![range.clone()],
             Selection::Parts(parts) => parts.clone(),
         };
-        let (source, bytes) = ClientBody::open(self.blobs, &self.ongoing, source, ranges).await.map_err(failed)?;
+        let (source, bytes) = ClientBody::open(&self.blobs, ongoing, source, ranges).await?;
         // A blob's digest can be verified only at the end of its download. A range that is served during the download
         // may therefore contain unverified bytes, so HTTP caches must not store it.
         let is_unverified = !matches!(selection, Selection::Whole) && source.object().is_none();
@@ -113,7 +108,7 @@ impl BlobResponder<'_> {
         digest: &Digest,
         source: &mut BlobSource,
         ranges: &str,
-    ) -> Result<Selection, PullError> {
+    ) -> Result<Selection, ServeError> {
         // A 206 response needs the blob's size for `Content-Range`, so an unknown size is looked up. Falling back to a
         // 200 with the whole blob would be unsafe: containerd requests several ranges in parallel, and assumes that all
         // are honoured if the first one was, possibly by another gateway.
@@ -123,7 +118,7 @@ impl BlobResponder<'_> {
             source.promise_size(size);
         }
         let Some(size) = source.size else { return Ok(Selection::Whole) };
-        let selection = range::select(Some(ranges), size).map_err(|range::Unsatisfiable| PullError::Range { size })?;
+        let selection = range::select(Some(ranges), size).map_err(|range::Unsatisfiable| ServeError::Range { size })?;
         // While a large blob is still being downloaded, `Range: bytes=0-` gets a 200 instead of a 206. A 206 would make
         // containerd request the rest in parallel ranges, which cannot arrive faster than the download. If the cache
         // has no room for the blob, each of those ranges would even download it again.
@@ -173,12 +168,9 @@ impl BlobResponder<'_> {
     }
 
     fn record_use(&self, permit: &Permit, digest: &Digest, upstream: UpstreamId) {
-        self.usage.record_download(
-            permit.group(),
-            EntryRef { upstream, repository: permit.repository().clone(), reference: Reference::Digest(*digest) },
-        );
+        self.usage.record_download(permit.group(), permit.entry(upstream, Reference::Digest(*digest)));
         self.shared.served(permit, upstream, digest, None);
-        if self.prefetcher.is_some_and(|prefetcher| prefetcher.blob_served(digest)) {
+        if self.prefetcher.as_ref().is_some_and(|prefetcher| prefetcher.blob_served(digest)) {
             self.usage.send_soon();
         }
     }
@@ -192,7 +184,8 @@ impl BlobResponder<'_> {
         request: RequestHead<'_>,
     ) -> Option<PullResponse> {
         let RequestHead { head: Parts { method, .. }, client, .. } = request;
-        let rules = self.redirects.filter(|rules| bucket_redirect::applies(rules, method, client, source.size))?;
+        let rules =
+            self.redirects.as_ref().filter(|rules| bucket_redirect::applies(rules, method, client, source.size))?;
         let url = self.blobs.reader.presign(source, rules.expiry).await?;
         let response = redirected(&head(&blob_headers(digest), source.status, None), &url)?;
         self.record_use(permit, digest, source.upstream);

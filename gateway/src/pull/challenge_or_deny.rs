@@ -9,7 +9,7 @@ use roadstead_access::authentication::challenge::{self, ChallengeReason, PublicU
 use roadstead_access::authentication::error::AuthError;
 use roadstead_access::authentication::tokens_without_nodes::is_disconnected_too_long;
 use roadstead_access::authentication::{Authenticator, Principal};
-use roadstead_access::authorization::{self, OngoingPermit, Permit, PermitError, PullTarget};
+use roadstead_access::authorization::{self, AccessError, Candidates, NoCandidate, OngoingPermit, Permit};
 use roadstead_base::config::AnonymousPull;
 use roadstead_base::http_server::Authentication;
 use roadstead_base::oci::pull_path::{ApiBase, NO_REGISTRY, RepositoryAddress};
@@ -18,14 +18,13 @@ use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::prefix::Prefix;
 use roadstead_proto::configuration::registry::RegistryId;
-use roadstead_proto::image::name::Reference;
 use roadstead_records::statistics::UsageLog;
 use tracing::{debug, warn};
 
 use super::error::PullError;
 use super::request_and_response_types::RequestHead;
 use super::requests_per_client::{UnfinishedRequests, address_key};
-use super::route::{self, Operation, Pull, PullRequest};
+use super::route::{self, Pull, PullRequest};
 
 /// Decides who may pull what. See `roadstead_access::authorization` for the rules.
 pub(crate) struct PullAuthorizer {
@@ -41,48 +40,53 @@ pub(crate) struct PullAuthorizer {
 }
 
 impl PullAuthorizer {
-    /// Authenticates the client and checks that it may pull the repository. The returned `Permit` is the proof of that
-    /// check. Sets `principal_out` if the client was identified, even if the pull is refused.
+    /// Authenticates the client, and lists the images that it may get for the pull. The client is returned if it was
+    /// identified, even if the pull is refused.
     pub(super) async fn authorize(
         &self,
         pull: &Pull,
         request: RequestHead<'_>,
-        principal_out: &mut Option<Principal>,
-    ) -> Result<Permit, PullError> {
+    ) -> (Option<Principal>, Result<Candidates, PullError>) {
         let RequestHead { head, client, .. } = request;
         let snapshot = self.snapshots.current();
-        let (principal, permit) = match self.principal(&snapshot, head, client).await {
-            Ok(principal) => {
-                let permit = self.permit(&snapshot, &principal, pull, head);
-                (Some(principal), permit)
-            }
-            Err(error) => (None, Err(error)),
+        let (principal, refusal) = match self.principal(&snapshot, head, client).await {
+            Ok(principal) => match self.candidates(&snapshot, &principal, pull, head) {
+                Err(error) if error.is_about_credentials() => (Some(principal), error),
+                candidates => return (Some(principal), candidates),
+            },
+            Err(error) if error.is_about_credentials() => (None, error),
+            Err(error) => return (None, Err(error)),
         };
-        let (principal, permit) = match permit {
-            Err(error) if error.is_about_credentials() => {
-                // The credentials were refused, so the pull is tried anonymously. A client may have sent credentials
-                // that are meant for another registry.
-                match self.permit(&snapshot, &Principal::Anonymous, pull, head) {
-                    Err(anonymous) if anonymous.is_about_credentials() => (principal, Err(error)),
-                    permit => (Some(Principal::Anonymous), permit),
-                }
-            }
-            permit => (principal, permit),
-        };
-        *principal_out = principal;
-        permit
+        // The credentials were refused, so the pull is tried anonymously. A client may have sent credentials that are
+        // meant for another registry.
+        match self.candidates(&snapshot, &Principal::Anonymous, pull, head) {
+            Err(anonymous) if anonymous.is_about_credentials() => (principal, Err(refusal)),
+            candidates => (Some(Principal::Anonymous), candidates),
+        }
     }
 
     /// Whether the principal may pull from the registry at all, whichever image it asks for.
     pub(super) fn has_access(&self, principal: &Principal, registry: RegistryId, head: &Parts) -> bool {
-        authorization::may_pull_from(&self.snapshots.current(), principal, registry, self.anonymous_pull.applies(head))
+        authorization::registry_access(
+            &self.snapshots.current(),
+            principal,
+            registry,
+            self.anonymous_pull.applies(head),
+        )
+        .is_ok()
     }
 
     /// Wraps the authorisation (`permit`) of a blob request, so that it can be checked again during a long download.
     /// `principal` is the client that was authorised.
-    pub(super) fn ongoing(&self, permit: &Permit, principal: Option<&Principal>, head: &Parts) -> OngoingPermit {
-        let principal = principal.cloned().unwrap_or(Principal::Anonymous);
-        OngoingPermit::new(permit.clone(), Arc::clone(&self.snapshots), principal, self.anonymous_pull.applies(head))
+    pub(super) fn ongoing(
+        &self,
+        candidates: &Candidates,
+        permit: &Permit,
+        principal: &Principal,
+        head: &Parts,
+    ) -> OngoingPermit {
+        let snapshots = Arc::clone(&self.snapshots);
+        OngoingPermit::new(candidates, permit.clone(), snapshots, principal.clone(), self.anonymous_pull.applies(head))
     }
 
     /// Handles `/v2/`, whose response tells a client whether to authenticate. After a 401 challenge, a client without
@@ -160,55 +164,35 @@ impl PullAuthorizer {
         }
     }
 
-    fn permit(
+    fn candidates(
         &self,
         snapshot: &Snapshot,
         principal: &Principal,
         pull: &Pull,
         head: &Parts,
-    ) -> Result<Permit, PullError> {
+    ) -> Result<Candidates, PullError> {
         let registry = pull.registry.or(self.mirror_registry).unwrap_or(NO_REGISTRY);
-        let mut namespace = pull.namespace.as_ref();
-        if namespace.is_some()
-            && let Some(view) = pull.registry.and_then(|id| snapshot.registries.get(&id))
-        {
-            namespace = view.limiting(namespace);
+        let access =
+            match authorization::registry_access(snapshot, principal, registry, self.anonymous_pull.applies(head)) {
+                Ok(access) => access,
+                Err(AccessError::UnknownRegistry) => return Err(PullError::UnknownRegistry),
+                Err(AccessError::SignIn) => return Err(self.challenge(self.missing_credentials(), head)),
+            };
+        // The token's scope is checked only after access to the registry. Otherwise an "insufficient scope" error
+        // would reveal that another tenant's registry exists.
+        if !covers(principal, pull) {
+            return Err(self.challenge(ChallengeReason::InsufficientScope, head));
         }
-        let tag = match &pull.operation {
-            Operation::Manifest(Reference::Tag(tag)) => Some(tag),
-            _ => None,
-        };
-        let target = PullTarget {
-            registry,
-            namespace,
-            repository: pull.repository.clone(),
-            tag,
-            account: None,
-            now: self.clock.now(),
-        };
-        let reason = match authorization::decide(snapshot, principal, target, self.anonymous_pull.applies(head)) {
-            Err(PermitError::UnknownRegistry) => return Err(PullError::UnknownRegistry),
-            Err(PermitError::UnknownNamespace) if let Some(host) = pull.with_host.as_ref().and(namespace) => {
-                return Err(PullError::UnknownHost(host.clone(), registry));
-            }
-            Err(PermitError::UnknownNamespace) => {
-                let registry_id = registry;
-                let registry = snapshot.registries.get(&registry).map(|view| Arc::clone(&view.label));
-                let unknown = registry.zip(namespace.cloned());
-                return Err(unknown.map_or(PullError::UnknownRegistry, |(registry, namespace)| {
-                    PullError::UnknownNamespace { registry_id, registry, namespace, has_path: pull.registry.is_some() }
-                }));
-            }
-            Err(PermitError::SignIn) => self.missing_credentials(),
-            Err(PermitError::Rule(denial)) if covers(principal, pull) => {
-                return Err(PullError::Denied { name: pull.name(), denial });
-            }
-            // The token's scope is checked only after access to the registry. Otherwise an "insufficient scope" error
-            // would reveal that another tenant's registry exists.
-            Ok(permit) if covers(principal, pull) => return Ok(permit),
-            Ok(_) | Err(PermitError::Rule(_)) => ChallengeReason::InsufficientScope,
-        };
-        Err(self.challenge(reason, head))
+        authorization::candidates(&access, pull.image_request(), self.clock.now()).map_err(|error| match error {
+            NoCandidate::Denied(denial) => PullError::Denied { name: pull.name(), denial },
+            NoCandidate::UnknownHost(host) if pull.with_host.is_some() => PullError::UnknownHost(host, registry),
+            NoCandidate::UnknownHost(namespace) => PullError::UnknownNamespace {
+                registry_id: registry,
+                registry: Arc::clone(&access.registry.label),
+                namespace,
+                has_path: pull.registry.is_some(),
+            },
+        })
     }
 }
 

@@ -150,17 +150,6 @@ impl PullError {
         matches!(self, Self::SignIn { .. } | Self::IdentityUnavailable | Self::Disconnected)
     }
 
-    /// Converts the error to a `FetchError`, from which the caller decides whether to try another repository name. A
-    /// permanent denial by a rule becomes "not found". Returns `None` for a temporary denial, and for errors that are
-    /// unrelated to fetching.
-    pub(super) fn fetch_error(&self) -> Option<FetchError> {
-        match self {
-            Self::Fetch { error, .. } | Self::UnprovenNotFound { error, .. } => Some(error.clone()),
-            Self::Denied { denial, .. } if denial.held_until.is_none() => Some(FetchError::NotFound),
-            _ => None,
-        }
-    }
-
     /// Describes the error for the diagnostic record of the failed pull, which `roadstead why` shows.
     pub(super) fn step(&self) -> Step {
         let cause = match self {

@@ -4,86 +4,51 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::response::Response;
 use http::header::WARNING;
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method};
-use roadstead_access::authorization::Permit;
-use roadstead_cache::apply_pins_and_cooldowns::{PinsAndCooldowns, ServeError, Served};
+use http::{HeaderValue, Method};
+use roadstead_access::authorization::{Candidate, Candidates};
+use roadstead_cache::apply_pins_and_cooldowns::Served;
 use roadstead_cache::cooldown_downloads::HeldImages;
+use roadstead_cache::fetch::error::FetchError;
 use roadstead_cache::fetch::prefetch::{Prefetcher, Scope};
 use roadstead_cache::record_use_of_shared_layers::SharedContent;
-use roadstead_proto::cache::entry::EntryRef;
-use roadstead_proto::image::name::Reference;
+use roadstead_cache::resolve::ServeError;
 use roadstead_records::statistics::UsageLog;
 
-use super::error::{PullError, RequestedContent};
 use super::metrics::PullMetrics;
-use super::not_found_hint::{fetch_error, hint, image_name};
 use super::range::{self, Selection};
-use super::request_and_response_types::PullResponse;
+use super::request_and_response_types::{OtherImage, PullResponse};
 use super::respond::{ResponseHead, not_modified, respond, unchanged};
 
 /// Responds to requests for manifests.
-pub(super) struct ManifestResponder<'a> {
-    pub(super) pins_and_cooldowns: &'a PinsAndCooldowns,
-    pub(super) held: &'a HeldImages,
-    pub(super) prefetcher: Option<&'a Arc<Prefetcher>>,
-    pub(super) shared: &'a SharedContent,
-    pub(super) usage: &'a UsageLog,
-    pub(super) metrics: &'a PullMetrics,
+pub(crate) struct ManifestResponder {
+    pub(crate) held: HeldImages,
+    /// `None` if prefetching is off.
+    pub(crate) prefetcher: Option<Arc<Prefetcher>>,
+    pub(crate) shared: Arc<SharedContent>,
+    pub(crate) usage: Arc<UsageLog>,
+    pub(crate) metrics: PullMetrics,
 }
 
-impl ManifestResponder<'_> {
-    pub(super) async fn respond(
+impl ManifestResponder {
+    pub(super) fn respond(
         &self,
-        permit: &Permit,
-        reference: &Reference,
-        method: &Method,
-        headers: &HeaderMap,
-    ) -> Result<PullResponse, PullError> {
-        let other = permit.other_reference(reference);
-        let reference = other.as_ref().unwrap_or(reference);
-        let served = self.pins_and_cooldowns.manifest(permit, reference).await.map_err(|error| {
-            let name = image_name(permit, reference);
-            match error {
-                ServeError::Fetch(error) => fetch_error(permit, RequestedContent::Manifest, name, hint(permit), error),
-                ServeError::Refused(denial) => PullError::Denied { name, denial },
-            }
-        })?;
-        self.render(permit, reference, served, method, headers)
-    }
-
-    /// Responds without waiting. `None` unless the manifest is fresh and in memory.
-    pub(super) fn respond_from_memory(
-        &self,
-        permit: &Permit,
-        reference: &Reference,
-        head: &Parts,
-    ) -> Option<Result<PullResponse, PullError>> {
-        let other = permit.other_reference(reference);
-        let reference = other.as_ref().unwrap_or(reference);
-        let served = self.pins_and_cooldowns.in_memory(permit, reference)?;
-        Some(self.render(permit, reference, served, &head.method, &head.headers))
-    }
-
-    fn render(
-        &self,
-        permit: &Permit,
-        reference: &Reference,
-        Served { resolved, is_selected, notice }: Served,
-        method: &Method,
-        headers: &HeaderMap,
-    ) -> Result<PullResponse, PullError> {
+        candidates: &Candidates,
+        candidate: &Candidate,
+        Served { resolved, is_selected, notice, previous }: Served,
+        Parts { method, headers, .. }: &Parts,
+    ) -> Result<PullResponse, ServeError> {
+        let candidate = previous.as_deref().unwrap_or(candidate);
+        let (permit, reference) = (&candidate.permit, candidate.reference.as_ref().ok_or(FetchError::NotFound)?);
         if is_selected {
             self.held.served(permit, reference, &resolved);
         }
-        let repository = permit.repository().clone();
-        let entry = EntryRef { upstream: resolved.upstream, repository, reference: reference.clone() };
+        let entry = permit.entry(resolved.upstream, reference.clone());
         let digest = entry.reference.digest().copied();
         let manifest = resolved.manifest;
         let is_unchanged = not_modified(headers, &manifest.content_headers);
-        if let Some(prefetcher) = self.prefetcher {
+        if let Some(prefetcher) = &self.prefetcher {
             let scope = if is_unchanged || method == Method::HEAD { Scope::StoredBlobs } else { Scope::AllBlobs };
             prefetcher.manifest_served(permit, resolved.upstream, &manifest, scope);
         }
@@ -96,7 +61,7 @@ impl ManifestResponder<'_> {
             immutable: digest.is_some(),
             age: resolved.age,
         };
-        let mut response: Response = if is_unchanged {
+        let mut response = if is_unchanged {
             self.usage.record_revalidation(permit.group(), entry);
             unchanged(&head)
         } else if method == Method::HEAD {
@@ -124,13 +89,14 @@ impl ManifestResponder<'_> {
                 }
             }
         };
-        let warning = permit.notice(reference, notice.as_ref()).cloned();
+        let warning = candidate.notice(resolved.upstream, notice.as_ref()).cloned();
         if let Some(value) = warning.as_ref().and_then(|warning| HeaderValue::from_str(warning.header()).ok()) {
             response.headers_mut().insert(WARNING, value);
         }
         Ok(PullResponse {
             is_image: manifest.is_image,
             warning,
+            other_image: OtherImage::of(candidates, candidate),
             ..PullResponse::new(response, resolved.status, Some(resolved.upstream))
         })
     }
@@ -138,10 +104,10 @@ impl ManifestResponder<'_> {
 
 /// The part that a `Range` header selects. `None` means that the whole manifest is sent, which is also the response to
 /// a request for several ranges (RFC 9110 §14.2).
-fn part(ranges: &str, size: u64) -> Result<Option<Range<u64>>, PullError> {
+fn part(ranges: &str, size: u64) -> Result<Option<Range<u64>>, ServeError> {
     match range::select(Some(ranges), size) {
         Ok(Selection::Part(part)) => Ok(Some(part)),
         Ok(Selection::Whole | Selection::Parts(_)) => Ok(None),
-        Err(range::Unsatisfiable) => Err(PullError::Range { size }),
+        Err(range::Unsatisfiable) => Err(ServeError::Range { size }),
     }
 }

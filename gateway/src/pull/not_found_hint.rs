@@ -4,24 +4,40 @@
 use std::sync::Arc;
 
 use http::StatusCode;
-use roadstead_access::authorization::Permit;
+use roadstead_access::authorization::{Candidate, Candidates};
 use roadstead_cache::fetch::error::FetchError;
+use roadstead_cache::resolve::ServeError;
+use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::error::ErrorCode;
-use roadstead_proto::image::name::Reference;
 use roadstead_upstream::error::UpstreamFault;
 
 use super::error::{PullError, RequestedContent};
-use super::route::full_name;
+use super::route::{Operation, Pull, with_reference};
 
-/// The error for a pull that no upstream could serve. If a rule excluded an upstream, the error names the rule.
-pub(super) fn fetch_error(
-    permit: &Permit,
-    content: RequestedContent,
-    name: String,
-    hint: Option<String>,
-    error: FetchError,
+/// The error for a pull whose last candidate has failed. If a rule excluded an upstream, the error names the rule.
+pub(super) fn pull_error(
+    snapshot: &Snapshot,
+    pull: &Pull,
+    candidates: &Candidates,
+    candidate: &Candidate,
+    error: ServeError,
 ) -> PullError {
-    let last = permit.registry().upstreams.last().map(|view| &view.upstream.settings.name);
+    let (content, reference) = match pull.operation {
+        Operation::Manifest(_) => (RequestedContent::Manifest, candidate.reference.clone()),
+        Operation::Blob(_) => (RequestedContent::Blob, pull.operation.reference()),
+        Operation::Tags(_) => (RequestedContent::Tags, None),
+        Operation::Referrers { .. } => (RequestedContent::Referrers, pull.operation.reference()),
+    };
+    let name = match &candidate.replaced {
+        Some(replaced) => format!("{} (which a rule puts in place of {})", candidate.full_name(), replaced.original),
+        None => with_reference(candidate.permit.repository(), reference.as_ref()),
+    };
+    let error = match error {
+        ServeError::Fetch(error) => error,
+        ServeError::Refused(denial) => return PullError::Denied { name, denial },
+        ServeError::Range { size } => return PullError::Range { size },
+    };
+    let last = candidate.permit.registry().upstreams.last().map(|view| &view.upstream.settings.name);
     // The last upstream sent a 404, but possibly from a proxy in front of it, so it counted as a failure. The client
     // still gets a 404. Referrers requests are the exception: there, a 404 would mean that Roadstead has no referrers
     // API.
@@ -31,48 +47,64 @@ pub(super) fn fetch_error(
     {
         return PullError::UnprovenNotFound { content, name, error };
     }
-    match permit.denial() {
+    let has_hint =
+        matches!(content, RequestedContent::Manifest | RequestedContent::Tags) && candidate.replaced.is_none();
+    match &candidates.denial {
         Some(denial) if error.code() == ErrorCode::NotFound => PullError::Denied { name, denial: Arc::clone(denial) },
-        _ => PullError::Fetch { content, name, hint, error },
+        _ => {
+            PullError::Fetch { content, name, hint: hint(snapshot, candidates, candidate).filter(|_| has_hint), error }
+        }
     }
 }
 
-pub(super) fn image_name(permit: &Permit, reference: &Reference) -> String {
-    let name = full_name(permit.repository(), reference);
-    match permit.replaced() {
-        Some(replaced) => format!("{name} (which a rule of the registry puts in place of {})", replaced.repository),
-        None => name,
-    }
-}
-
-/// Suggests why an image was not found. For example, only the docker client expands `alpine` to `library/alpine`, which
-/// is the name that Docker Hub uses.
-pub(super) fn hint(permit: &Permit) -> Option<String> {
-    let owner = permit.registry().upstreams.iter().find(|view| view.policy.owns(permit.repository()));
-    if let Some(owner) = owner {
+/// Suggests why an image was not found.
+fn hint(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidate) -> Option<String> {
+    let repository = candidate.permit.repository();
+    if let Some(owner) = candidate.permit.registry().upstreams.iter().find(|view| view.policy.owns(repository)) {
         return Some(format!(
             "upstream `{}` owns this name, so that no other upstream is asked",
             owner.upstream.settings.name
         ));
     }
-    let upstreams = &permit.registry().upstreams;
-    let has_hub = upstreams.iter().any(|view| view.upstream.settings.is_docker_hub());
-    // An upstream without the setting `stands_for` does not say which registry it mirrors, so it may mirror Docker Hub.
-    let may_have_hub =
-        permit.other_owner().is_none() && upstreams.iter().any(|view| view.upstream.settings.stands_for.is_none());
-    let repository = permit.repository();
-    if let Some(name) = repository.as_str().strip_prefix("v2/") {
-        // A repository name that begins with `v2/` suggests a mirror address that ends in `/v2`. containerd appends
-        // another `/v2`, unless `override_path` is set.
-        return Some(format!(
-            "did you mean {name}? The registry address in the configuration of the client must not contain /v2"
-        ));
+    let request = &candidates.request;
+    match (repository.as_str().split_once('/'), &request.host) {
+        // containerd appends `/v2` to the address of a mirror, unless `override_path` is set.
+        (Some(("v2", name)), _) => {
+            return Some(format!(
+                "did you mean {name}? The registry address in the configuration of the client must not contain /v2"
+            ));
+        }
+        (Some((first, _)), Some(host))
+            if request.is_to_mirror
+                && snapshot.prefixes.get(first).is_some_and(|id| {
+                    snapshot.registries.get(id).is_some_and(|view| view.registry.group == candidate.permit.group())
+                }) =>
+        {
+            return Some(format!("if `{first}` is meant as a prefix, give the mirror the path /v2/{first}/{host}"));
+        }
+        _ => {}
     }
-    if (has_hub || may_have_hub) && repository.has_one_segment() && permit.replaced().is_none() {
+    let considered = match &request.host {
+        Some(host) => candidates.registry.for_host(host.as_str(), repository)?.0,
+        None => &candidates.registry,
+    };
+    let upstreams = || considered.upstreams.iter().map(|view| (view, &view.upstream.settings));
+    // Only the docker client expands `alpine` to `library/alpine`. An upstream without `stands_for` may mirror Docker Hub.
+    let may_have_hub = upstreams().any(|(view, settings)| {
+        view.is_hub() || (settings.stands_for.is_none() && settings.owns.patterns().is_empty())
+    });
+    if may_have_hub && repository.has_one_segment() {
         return Some(format!(
             "the official images of Docker Hub are under library/: did you mean library/{repository}?"
         ));
     }
-    let name = &permit.other_owner()?.upstream.settings.name;
-    Some(format!("upstream `{name}` was not asked, because its setting `owns` does not include this name"))
+    if let Some((_, owner)) = upstreams().find(|(view, _)| view.policy.excludes(repository)) {
+        return Some(format!(
+            "upstream `{}` was not asked, because its setting `owns` does not include this name",
+            owner.name
+        ));
+    }
+    let (other, _) = upstreams()
+        .find(|(view, _)| request.host.is_none() && !candidate.permit.allows(view.upstream.id) && !view.is_hub())?;
+    Some(format!("other registries need their host in the name, as in {}", other.full_name(repository)))
 }

@@ -1,16 +1,13 @@
 //! The referrers of a manifest (distribution specification, "Listing Referrers").
 
-use axum::response::Response;
 use http::header::CACHE_CONTROL;
 use http::{HeaderName, HeaderValue};
 use roadstead_access::authorization::Permit;
 use roadstead_cache::listing::Lister;
+use roadstead_cache::resolve::ServeError;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::media_type::OCI_INDEX;
-use roadstead_proto::image::name::Reference;
 
-use super::error::{PullError, RequestedContent};
-use super::not_found_hint::{fetch_error, image_name};
 use super::request_and_response_types::PullResponse;
 use super::respond::list;
 
@@ -21,11 +18,9 @@ pub(super) async fn respond(
     permit: &Permit,
     subject: &Digest,
     artifact_type: Option<&str>,
-) -> Result<PullResponse, PullError> {
-    let referrers = lister.referrers(permit, subject, artifact_type).await.map_err(|error| {
-        fetch_error(permit, RequestedContent::Referrers, image_name(permit, &Reference::Digest(*subject)), None, error)
-    })?;
-    let mut response: Response = list(referrers.index.into(), OCI_INDEX, referrers.status);
+) -> Result<PullResponse, ServeError> {
+    let referrers = lister.referrers(permit, subject, artifact_type).await?;
+    let mut response = list(referrers.index.into(), OCI_INDEX, referrers.status);
     if artifact_type.is_some() {
         response.headers_mut().insert(FILTERS_APPLIED, HeaderValue::from_static("artifactType"));
     }

@@ -8,7 +8,7 @@ use http::header::AUTHORIZATION;
 use http::request::Parts;
 use roadstead_access::authentication::credential_kind::CredentialKind;
 use roadstead_access::authentication::parse_authorization_header::Presented;
-use roadstead_access::authorization::{Permit, RuleRefusal};
+use roadstead_access::authorization::{Candidate, Candidates, RuleRefusal};
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::http_server::{Authorized, IncomingRequest};
 use roadstead_proto::configuration::registry::UpstreamId;
@@ -16,7 +16,7 @@ use roadstead_proto::configuration::rule::Notice;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_records::audit::record::AuditedPull;
 
-use super::route::{Pull, full_name};
+use super::route::with_reference;
 
 /// The parts of a request that handlers need: all but its body.
 #[derive(Debug, Clone, Copy)]
@@ -44,6 +44,9 @@ impl<'a> From<&'a IncomingRequest> for RequestHead<'a> {
     }
 }
 
+/// The cache status of a response without content from the cache or an upstream.
+pub(super) const NO_CONTENT: &str = "none";
+
 /// A response, together with the details that the audit log and the metrics record about it.
 pub(super) struct PullResponse {
     pub(super) response: Response,
@@ -58,6 +61,7 @@ pub(super) struct PullResponse {
     pub(super) warning: Option<Notice>,
     /// For a redirect to the object store, the number of bytes that the client will read there. Otherwise 0.
     pub(super) redirected_bytes: u64,
+    pub(super) other_image: Option<OtherImage>,
 }
 
 impl PullResponse {
@@ -68,13 +72,14 @@ impl PullResponse {
     pub(super) fn without_content(response: Response) -> Self {
         Self {
             response,
-            cache: "none",
+            cache: NO_CONTENT,
             upstream: None,
             is_image: false,
             cause: None,
             refusal: None,
             warning: None,
             redirected_bytes: 0,
+            other_image: None,
         }
     }
 }
@@ -84,18 +89,16 @@ impl PullResponse {
 pub(super) struct OtherImage {
     repository: RepositoryName,
     reference: Option<Reference>,
-    is_replacement: bool,
+    pub(super) is_replacement: bool,
 }
 
 impl OtherImage {
-    /// Returns the image that was served in place of the requested one, if any. The fallback from `alpine` to
-    /// `library/alpine` counts only if it found the image. After a "not found" (`is_missing`), the audit log thus shows
-    /// the name that the client wrote.
-    pub(super) fn of(pull: &Pull, permit: &Permit, is_missing: bool) -> Option<Self> {
-        let is_replacement = permit.replaced().is_some();
-        (is_replacement || (*permit.repository() != pull.repository && !is_missing)).then(|| Self {
-            repository: permit.repository().clone(),
-            reference: pull.operation.reference().and_then(|requested| permit.other_reference(&requested)),
+    /// Describes `candidate`, unless it is the name as the client wrote it.
+    pub(super) fn of(candidates: &Candidates, candidate: &Candidate) -> Option<Self> {
+        let (repository, is_replacement) = (candidate.permit.repository(), candidate.replaced.is_some());
+        (is_replacement || *repository != candidates.request.repository).then(|| Self {
+            repository: repository.clone(),
+            reference: candidate.reference.clone(),
             is_replacement,
         })
     }
@@ -103,7 +106,7 @@ impl OtherImage {
     /// Rewrites the audit record to name the served image. If a rule replaced the image, the record also keeps the
     /// requested name.
     pub(super) fn rename(self, pull: &mut AuditedPull) {
-        pull.requested = self.is_replacement.then(|| full_name(&pull.repository, &pull.reference).into());
+        pull.requested = self.is_replacement.then(|| with_reference(&pull.repository, Some(&pull.reference)).into());
         pull.repository = self.repository;
         if let Some(reference) = self.reference {
             pull.reference = reference;

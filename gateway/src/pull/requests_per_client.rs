@@ -8,7 +8,11 @@ use roadstead_base::headers::client_address::ClientNetwork;
 use roadstead_base::http_server::Authentication;
 use roadstead_base::limits::concurrency::{ClientKey, ConcurrencyLimits, RequestSlots};
 
-use super::error::PullError;
+use super::error::{PullError, render};
+use axum::response::Response;
+use futures::future::maybe_done;
+use roadstead_base::http_server::IncomingRequest;
+use std::pin::pin;
 
 /// A request with large headers counts as several requests towards its client's limit: one more for every
 /// `HEADER_PART_BYTES` bytes. The headers stay in memory while the request waits.
@@ -26,6 +30,33 @@ pub(crate) struct UnfinishedRequests {
 }
 
 impl UnfinishedRequests {
+    /// Runs `answer` under the limit on unfinished requests per IP address. This is used for the token endpoint, the
+    /// management API and the web interface. Requests with valid credentials can use a second limit, so anonymous
+    /// requests from the same address cannot lock them out.
+    pub(crate) async fn limit<F: Future<Output = Response>>(
+        &self,
+        request: IncomingRequest,
+        answer: impl FnOnce(IncomingRequest) -> F,
+    ) -> Response {
+        let (id, authorized) = (request.id.clone(), request.authorized.clone());
+        let client = address_key(request.client);
+        let admit = |authentication| self.admit(&client, authentication, &request.head.headers);
+        let (slots, must_sign_in) = admit(Authentication::Anonymous)
+            .map_or_else(|_| (admit(Authentication::SignedIn), true), |slots| (Ok(slots), false));
+        let Ok(slots) = slots else { return render(&PullError::TooManyRequests, &id) };
+        let mut answer = pin!(maybe_done(answer(request)));
+        // `answer` is polled once so that it checks the credentials and stores the result in `authorized`. One poll is
+        // enough, because tokens and browser sessions are verified without waiting.
+        let _ = futures::poll!(&mut answer);
+        if must_sign_in && !authorized.is_signed_in() {
+            return render(&PullError::TooManyRequests, &id);
+        }
+        answer.as_mut().await;
+        let mut response = answer.take_output().expect("the future has completed");
+        response.extensions_mut().insert(slots);
+        response
+    }
+
     pub(crate) fn new(per_client: usize) -> Self {
         let limits = || ConcurrencyLimits::new(per_client.saturating_mul(BUSY_CLIENTS), per_client);
         Self { signed_in: limits(), others: limits() }
@@ -44,13 +75,13 @@ impl UnfinishedRequests {
     }
 }
 
-pub(super) fn client_key(principal: Option<&Principal>, address: IpAddr) -> ClientKey {
+pub(super) fn client_key(principal: &Principal, address: IpAddr) -> ClientKey {
     match principal {
-        Some(Principal::Authenticated(principal)) => {
+        Principal::Authenticated(principal) => {
             let name = principal.name();
             ClientKey::Account(principal.group, name.kind.label(), name.account.into())
         }
-        Some(Principal::Anonymous) | None => address_key(address),
+        Principal::Anonymous => address_key(address),
     }
 }
 

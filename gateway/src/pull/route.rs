@@ -5,11 +5,12 @@ use std::borrow::Cow;
 
 use http::Method;
 use percent_encoding::percent_decode_str;
+use roadstead_access::authorization::{ImageRequest, split_host, split_prefix};
 use roadstead_base::oci::pull_path::{self, ApiBase};
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::image::name::{NameError, Reference, RepositoryName};
+use roadstead_proto::image::name::{NameError, Reference, RepositoryName, Tag};
 use roadstead_proto::image::namespace::{Namespace, NamespaceError};
 use roadstead_proto::limits;
 
@@ -28,6 +29,8 @@ pub enum PullRequest {
 pub struct Pull {
     /// The virtual registry that the path names. `None` for a plain `/v2/<name>`, as clients send it to a mirror.
     pub registry: Option<RegistryId>,
+    /// Whether the name has no prefix. Container engines send such names to a mirror, whose address may name a registry.
+    pub is_to_mirror: bool,
     /// The remote registry that the client wants the image from, such as `quay.io`. It comes from the host in the image
     /// name, or from the `ns` parameter that containerd sends to mirrors.
     pub namespace: Option<Namespace>,
@@ -39,35 +42,48 @@ pub struct Pull {
     pub operation: Operation,
 }
 
-/// `repository:tag` or `repository@digest`.
-pub(super) fn full_name(repository: &RepositoryName, reference: &Reference) -> String {
-    let separator = if reference.tag().is_some() { ':' } else { '@' };
-    format!("{repository}{separator}{reference}")
+/// `repository:tag`, `repository@digest`, or `repository` without a reference.
+pub(super) fn with_reference(repository: &RepositoryName, reference: Option<&Reference>) -> String {
+    match reference {
+        Some(Reference::Tag(tag)) => format!("{repository}:{tag}"),
+        Some(Reference::Digest(digest)) => format!("{repository}@{digest}"),
+        None => repository.to_string(),
+    }
 }
 
 impl Pull {
     /// The requested image, as the client names it.
     pub(super) fn name(&self) -> String {
-        let repository = &self.repository;
-        self.operation.reference().map_or_else(|| repository.to_string(), |reference| full_name(repository, &reference))
+        with_reference(&self.repository, self.operation.reference().as_ref())
     }
 
     /// Strips leading segments that are not part of the repository name. A virtual registry's path prefix sets
     /// `registry`, and an upstream's host, such as `quay.io`, sets `namespace`.
     pub(super) fn locate(&mut self, snapshot: &Snapshot, mirror_registry: Option<RegistryId>) {
         if self.registry.is_none()
-            && let Some(address) =
-                snapshot.prefixes.split(&self.repository, mirror_registry.and(self.namespace.as_ref()))
+            && let Some(address) = split_prefix(snapshot, &self.repository, mirror_registry, self.namespace.as_ref())
         {
-            (self.registry, self.repository) = (address.registry, address.repository);
+            (self.registry, self.is_to_mirror, self.repository) = (address.registry, false, address.repository);
         }
-        if self.repository.as_str().contains('.')
-            && let Some(view) = self.registry.or(mirror_registry).and_then(|id| snapshot.registries.get(&id))
-            && let Some((host, repository)) = view.split_host(&self.repository)
-            && self.namespace.as_ref().is_none_or(|mirrored| mirrored.is_same_registry(&host))
+        if let Some(view) = self.registry.or(mirror_registry).and_then(|id| snapshot.registries.get(&id))
+            && let Some((host, repository)) = split_host(view, &self.repository, self.namespace.as_ref())
         {
             self.namespace = Some(host);
             self.with_host = Some(std::mem::replace(&mut self.repository, repository));
+        }
+    }
+
+    pub(super) fn image_request(&self) -> ImageRequest {
+        let reference = match &self.operation {
+            Operation::Referrers { subject, .. } => Tag::referrers(subject).map(Reference::Tag),
+            _ => None,
+        };
+        let reference = reference.or_else(|| self.operation.reference());
+        ImageRequest {
+            host: self.namespace.clone(),
+            is_to_mirror: self.is_to_mirror,
+            repository: self.repository.clone(),
+            reference,
         }
     }
 }
@@ -94,24 +110,6 @@ impl Operation {
             Self::Manifest(reference) => Some(reference.clone()),
             Self::Blob(digest) | Self::Referrers { subject: digest, .. } => Some(Reference::Digest(*digest)),
             Self::Tags(_) => None,
-        }
-    }
-
-    /// The digest of the manifest whose signatures or referrers are requested, if the request is for those.
-    pub(super) fn subject(&self) -> Option<Digest> {
-        match self {
-            Self::Manifest(Reference::Tag(tag)) => tag.subject(),
-            Self::Referrers { subject, .. } => Some(*subject),
-            _ => None,
-        }
-    }
-
-    /// The digest of the requested content, or of the manifest whose signatures or referrers are requested. `None` for
-    /// the tag of an image, and for the list of tags.
-    pub(super) fn digest(&self) -> Option<Digest> {
-        match self {
-            Self::Manifest(Reference::Digest(digest)) | Self::Blob(digest) => Some(*digest),
-            _ => self.subject(),
         }
     }
 
@@ -191,6 +189,7 @@ pub fn parse(method: &Method, path: &str, query: Option<&str>) -> Result<PullReq
         return Ok(PullRequest::Ping(registry));
     }
     let (name, kind, reference) = split(rest).ok_or(RouteError::Unknown)?;
+    let (name, with_port) = without_port(name);
     let repository: RepositoryName = name.parse().map_err(RouteError::Name)?;
     let query = PullQuery::parse(query)?;
     let operation = match kind {
@@ -200,7 +199,18 @@ pub fn parse(method: &Method, path: &str, query: Option<&str>) -> Result<PullReq
         PathKind::Referrers => Operation::Referrers { subject: digest(reference)?, artifact_type: query.artifact_type },
         PathKind::Uploads => return Err(RouteError::Method),
     };
-    Ok(PullRequest::Pull(Pull { registry, namespace: query.namespace, repository, with_host: None, operation }))
+    let (is_to_mirror, namespace) = (registry == base, with_port.or(query.namespace));
+    Ok(PullRequest::Pull(Pull { registry, is_to_mirror, namespace, repository, with_host: None, operation }))
+}
+
+/// The path of a mirror may have a host with a port, as in `ci/registry.example:5050/app`. No repository name can, so
+/// this removes the port, and returns the host with its port separately.
+fn without_port(name: &str) -> (Cow<'_, str>, Option<Namespace>) {
+    let is_host = |segment: &&str| segment.contains(':') && !name.ends_with(segment);
+    match name.split('/').take(2).find(is_host).map(|segment| (segment, segment.parse::<Namespace>())) {
+        Some((segment, Ok(host))) => (name.replacen(segment, host.without_port(), 1).into(), Some(host)),
+        _ => (name.into(), None),
+    }
 }
 
 fn digest(text: &str) -> Result<Digest, RouteError> {
@@ -291,6 +301,7 @@ mod tests {
         let registry = registry.map(RegistryId);
         Ok(PullRequest::Pull(Pull {
             registry,
+            is_to_mirror: registry.is_none(),
             with_host: None,
             namespace: None,
             repository: name.parse().unwrap(),
@@ -331,8 +342,10 @@ mod tests {
     fn a_registry_also_has_its_own_api_below_its_prefix() {
         for rest in ["library/alpine/manifests/3.20", "a/tags/list?n=3", &format!("a/blobs/{DIGEST}")] {
             let parsed = get(&format!("/virtual_registries/container/7/v2/{rest}"));
-            assert_eq!(parsed, get(&format!("/v2/virtual_registries/container/7/{rest}")), "{rest}");
-            assert!(parsed.is_ok(), "{rest}");
+            let Ok(PullRequest::Pull(by_name)) = get(&format!("/v2/virtual_registries/container/7/{rest}")) else {
+                panic!("{rest}")
+            };
+            assert_eq!(parsed, Ok(PullRequest::Pull(Pull { is_to_mirror: true, ..by_name })), "{rest}");
         }
         for path in ["/virtual_registries/container/7/", "/virtual_registries/container/7/a/manifests/b"] {
             assert_eq!(get(path), Err(RouteError::Unknown), "{path}");

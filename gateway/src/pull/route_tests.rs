@@ -86,7 +86,9 @@ fn similar_path() -> impl Strategy<Value = String> {
     let valid = (option::of(1_u64..30), name(), operation()).prop_map(|(registry, name, operation)| {
         let registry = registry.map(RegistryId);
         let repository = name.parse().expect("a name");
-        path_of(&PullRequest::Pull(Pull { registry, with_host: None, namespace: None, repository, operation }))
+        let is_to_mirror = registry.is_none();
+        let pull = Pull { registry, is_to_mirror, with_host: None, namespace: None, repository, operation };
+        path_of(&PullRequest::Pull(pull))
     });
     let damage = prop::sample::select(vec![
         "/", "//", "/.", "/..", "../", "%2f", "%2F", "%2e%2e", "%00", "\0", "A", "é", ":", "@", "\\", " ", "+", "0",
@@ -114,7 +116,8 @@ proptest! {
         prop_assume!(registry.is_some() || !has_prefix);
         let namespace = namespace.map(|text| text.parse().expect("a namespace"));
         let registry = registry.map(RegistryId);
-        let pull = Pull { registry, with_host: None, namespace, repository: name.parse().expect("a name"), operation };
+        let repository = name.parse().expect("a name");
+        let pull = Pull { registry, is_to_mirror: registry.is_none(), with_host: None, namespace, repository, operation };
         let query = query_of(&pull);
         let request = PullRequest::Pull(pull);
         let method = if head { Method::HEAD } else { Method::GET };
@@ -122,13 +125,17 @@ proptest! {
     }
 
     /// Apart from percent-encoding, each repository has one spelling: no dot segments, double slashes, upper-case or
-    /// non-ASCII letters. An encoded slash is not a separator.
+    /// non-ASCII letters. An encoded slash is not a separator. Only a host with a port is rewritten.
     #[test]
     fn every_pull_has_one_path(path in similar_path()) {
         let parsed = parse(&Method::GET, &path, None);
         prop_assert!(parsed.is_err() || !path.to_lowercase().contains("%2f"), "{}", path);
         let path = percent_decode_str(&path).decode_utf8_lossy().into_owned();
         match parsed {
+            Ok(PullRequest::Pull(Pull { namespace: Some(host), .. })) => {
+                let segment = format!("/{host}/");
+                prop_assert!(segment.contains(':') && path.to_lowercase().contains(&segment), "{}", path);
+            }
             Ok(request @ PullRequest::Pull(_)) => prop_assert_eq!(path_of(&request), path),
             Ok(PullRequest::Ping(_)) => {
                 let below = path.strip_prefix("/v2").expect("a path of the API").trim_end_matches('/');

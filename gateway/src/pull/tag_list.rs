@@ -1,17 +1,15 @@
 //! The tags of a repository, in pages (distribution specification, "Listing Tags").
 
-use axum::response::Response;
 use http::HeaderValue;
 use http::header::LINK;
-use roadstead_access::authorization::Permit;
+use roadstead_access::authorization::Candidate;
 use roadstead_cache::listing::Lister;
+use roadstead_cache::resolve::ServeError;
 use roadstead_proto::image::media_type::JSON;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::image::namespace::Namespace;
 use serde::Serialize;
 
-use super::error::{PullError, RequestedContent};
-use super::not_found_hint::{fetch_error, hint};
 use super::request_and_response_types::PullResponse;
 use super::respond;
 use super::route::ListPage;
@@ -26,17 +24,15 @@ struct TagList<'a> {
 /// link to the next page.
 pub(super) async fn respond(
     lister: &Lister,
-    permit: &Permit,
+    candidate: &Candidate,
     page: &ListPage,
     path: &str,
     namespace: Option<&Namespace>,
-) -> Result<PullResponse, PullError> {
-    let list = lister.tags(permit).await.map_err(|error| {
-        fetch_error(permit, RequestedContent::Tags, permit.repository().to_string(), hint(permit), error)
-    })?;
+) -> Result<PullResponse, ServeError> {
+    let list = lister.tags(candidate).await?;
     let (tags, next) = select_page(&list.tags, page);
-    let body = body(permit.repository(), tags);
-    let mut response: Response = respond::list(body.into(), JSON, list.status);
+    let body = body(candidate.permit.repository(), tags);
+    let mut response = respond::list(body.into(), JSON, list.status);
     if let Some(link) = next.and_then(|last| link(path, page.limit, namespace, last)) {
         response.headers_mut().insert(LINK, link);
     }

@@ -7,7 +7,7 @@ use std::time::Instant;
 use http::header::AUTHORIZATION;
 use roadstead_access::authentication::Principal;
 use roadstead_access::authentication::challenge::ChallengeReason;
-use roadstead_access::authorization::Permit;
+use roadstead_access::authorization::Candidates;
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::trace::Trace;
 use roadstead_records::story::{RunningStory, StoryLog, StoryRequest, trace_parent};
@@ -57,17 +57,17 @@ impl<'a> PullStory<'a> {
         self.running.insert(running)
     }
 
-    pub(super) fn answered_from_memory(&mut self, permit: &Permit) {
+    pub(super) fn answered_from_memory(&mut self, candidates: &Candidates) {
         if let Some(running) = &mut self.running {
-            running.permit = Some(permit.clone());
+            running.candidates = Some(candidates.clone());
         }
     }
 
     /// Starts recording a pull that cannot be answered from memory. Returns the trace that collects its steps.
-    pub(super) fn waits(&mut self, principal: Option<&Principal>, permit: &Permit) -> Trace {
+    pub(super) fn waits(&mut self, principal: &Principal, candidates: &Candidates) -> Trace {
         let running = self.running();
-        running.principal = principal.cloned();
-        running.permit = Some(permit.clone());
+        running.principal = Some(principal.clone());
+        running.candidates = Some(candidates.clone());
         running.trace().clone()
     }
 
@@ -82,12 +82,9 @@ impl<'a> PullStory<'a> {
         }
     }
 
-    /// Notes the error, if any. Returns the pull's diagnostic record if one was started, so that the caller can
-    /// continue it while the response is sent.
-    pub(super) fn end(mut self, principal: Option<&Principal>, error: Option<&PullError>) -> Option<Box<RunningStory>> {
-        if let Some(error) = error {
-            self.fail(error);
-        }
+    /// Returns the pull's diagnostic record if one was started, so that the caller can continue it while the response is
+    /// sent.
+    pub(super) fn end(self, principal: Option<&Principal>) -> Option<Box<RunningStory>> {
         let mut running = self.running?;
         running.principal = running.principal.take().or_else(|| principal.cloned());
         Some(running)

@@ -68,6 +68,7 @@ async fn a_pull_is_recorded_with_its_response() {
             "at": "1970-01-01T00:16:40.000Z", "kind": "pull", "gateway": "test", "request_id": "mine",
             "principal": {"kind": "anonymous", "id": null, "name": ""}, "group_id": 1, "registry_id": 1,
             "operation": "manifest", "method": "GET", "image": "a/b", "reference": "x",
+            "name": format!("{}/a/b", &world.upstream().url()["http://".len()..]),
             "digest": answer.digest(), "upstream_id": 1, "upstream": "first", "cache": "miss", "status": 200,
             "bytes": answer.body.len(), "duration_ms": null, "client": "127.0.0.1",
         })
@@ -205,14 +206,14 @@ async fn a_change_of_rules_names_the_first_ten_warnings_that_it_adds_and_removes
     let (world, _) = with_image(World::start().await, &[1000]).await;
     for numbers in [0..2, 1..14] {
         let rules: Vec<Value> =
-            numbers.map(|number| json!({"effect": "warn", "image": format!("a{number}")})).collect();
-        let request = reqwest::Client::new().patch(format!("{}/api/v1/registries/1", world.base()));
+            numbers.map(|number| json!({"effect": "warn", "image": format!("a.example/{number}")})).collect();
+        let request = reqwest::Client::new().patch(format!("{}/api/v1/groups/1/rules", world.base()));
         let request = request.header("private-token", ADMIN).body(json!({"rules": rules}).to_string());
         assert_eq!(request.send().await.unwrap().status(), 200);
     }
-    let added: Vec<String> = (2..12).map(|number| format!("warn a{number}")).collect();
+    let added: Vec<String> = (2..12).map(|number| format!("warn a.example/{number}")).collect();
     let found_records = records(&world, "kind=change", 2).await;
-    assert_eq!(found_records[0]["rules"], json!({"added": added, "removed": ["warn a0"], "more": 2}));
+    assert_eq!(found_records[0]["rules"], json!({"added": added, "removed": ["warn a.example/0"], "more": 2}));
 }
 
 #[tokio::test]

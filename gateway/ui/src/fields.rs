@@ -17,6 +17,11 @@ const ESCAPED: &AsciiSet =
 pub struct Fields(Vec<(String, String)>);
 
 impl Fields {
+    /// One field, to which [`Self::with`] adds others.
+    pub fn of(name: &str, value: impl ToString) -> Self {
+        Self::default().with(name, value)
+    }
+
     /// Parses URL-encoded fields. Browsers send every line break as CR LF, which is converted back to LF.
     pub fn parse(encoded: &[u8]) -> Self {
         let pairs = url::form_urlencoded::parse(encoded).take(FIELDS_MAX);
@@ -88,7 +93,7 @@ mod tests {
 
     #[test]
     fn a_link_keeps_its_values_apart() {
-        let fields = Fields::default().with("q", "library/python:3 &x=1#y").with("page", "");
+        let fields = Fields::of("q", "library/python:3 &x=1#y").with("page", "");
         assert_eq!(fields.link("/ui/images"), "/ui/images?q=library/python:3%20%26x%3D1%23y");
         assert_eq!(Fields::parse(b"q=library/python:3%20%26x%3D1%23y").text("q"), "library/python:3 &x=1#y");
     }

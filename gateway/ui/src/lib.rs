@@ -10,6 +10,7 @@ mod assets;
 mod browser;
 #[macro_use]
 mod components;
+mod check_origin_and_session;
 mod cookie_encryption;
 mod cross_site_forms;
 mod error;
@@ -20,9 +21,8 @@ mod pages;
 mod progress;
 mod search_text;
 mod security_headers;
-mod serve;
 mod sign_in;
 mod visit;
 
-pub use serve::WebInterface;
+pub use check_origin_and_session::WebInterface;
 pub use sign_in::SignInLink;

@@ -95,6 +95,13 @@ impl Visit {
         self.api.call(v1::SHOW_REGISTRY.id(id)).await
     }
 
+    /// Reads a registry, and fails with 403 unless the visitor may change it.
+    pub async fn changeable_registry(&self, id: u64) -> Result<FullRegistry> {
+        let registry = self.registry(id).await?;
+        self.check_may_change(registry.common.group_id)?;
+        Ok(registry)
+    }
+
     /// Reads an upstream. It may belong to another group, if a registry of the visitor's group uses it.
     pub async fn upstream(&self, id: u64) -> Result<FullUpstream> {
         self.api.call(v1::SHOW_UPSTREAM.id(id)).await
@@ -145,5 +152,21 @@ impl Visit {
             return Ok(None);
         }
         self.page(&question.title, &question.page(&self.form)).map(Some)
+    }
+
+    /// Returns the confirmation page for `question`. Once the visitor has confirmed, sends `request` instead, and
+    /// redirects to `next` with `notice`.
+    pub async fn ask_and_call<T: DeserializeOwned>(
+        &self,
+        question: Question,
+        request: Request<T>,
+        next: &str,
+        notice: &str,
+    ) -> Result {
+        if let Some(page) = self.ask(question)? {
+            return Ok(page);
+        }
+        self.api.call(request).await?;
+        self.done(next, notice)
     }
 }

@@ -26,7 +26,7 @@ use roadstead_proto::offload::offload;
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::error::StorageError;
 use roadstead_storage::object::{Backup, BackupName, BackupPart, ClusterObjects};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::store_space::{BucketOwner, OwnerError};
@@ -151,7 +151,7 @@ impl Backups {
             }
             self.metrics.backup_age.set(self.age().as_secs());
             self.metrics.backup_interval.set(interval.as_secs());
-            tokio::time::sleep(pause).await;
+            sleep(pause).await;
         }
     }
 

@@ -7,9 +7,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use roadstead_api::ObjectLine;
 use roadstead_proto::cache::object::{Evicted, ProtectedImages};
-use roadstead_proto::configuration::cleanup_policy::CleanupRun;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
@@ -77,7 +75,8 @@ impl AgeLimits {
             if objects > 0 {
                 info!(group, objects, bytes, "images that exceed the age limit of their group were evicted");
             }
-            if let Some(run) = self.last_run(policy.group).await? {
+            let policies = self.meta.configuration(Consistency::Local).await?.cleanup_policies;
+            if let Some(run) = policies.iter().find(|one| one.group == policy.group).and_then(|one| one.last_run) {
                 completed.insert(policy.group, run.at);
                 if policy.settings.notify_on_success && latest != Some(run.at) {
                     self.notify(policy.group, run.at).await;
@@ -87,16 +86,10 @@ impl AgeLimits {
         Ok(())
     }
 
-    async fn last_run(&self, group: GroupId) -> Result<Option<CleanupRun>, MetaError> {
-        let policies = self.meta.configuration(Consistency::Local).await?.cleanup_policies;
-        Ok(policies.iter().find(|policy| policy.group == group).and_then(|policy| policy.last_run))
-    }
-
     /// Writes an audit record of a finished cleanup. The record takes the place of the email that GitLab's cleanup
     /// policies send.
     async fn notify(&self, group: GroupId, at: Timestamp) {
-        let object = ObjectLine { kind: "cleanup_policy".to_owned(), id: None, name: None };
         let record = ChangeRecord::by_system(at, "cleanup_policy.run", "ok".to_owned());
-        self.audit.change(ChangeRecord { group: Some(group), object, ..record }).await;
+        self.audit.change(ChangeRecord { group: Some(group), ..record.about("cleanup_policy", None, None) }).await;
     }
 }

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use roadstead_api::ObjectLine;
 use roadstead_proto::clock::Clock;
 use roadstead_records::audit::queue::AuditLog;
 use roadstead_records::audit::record::ChangeRecord;
@@ -17,15 +16,10 @@ pub async fn run(
 ) {
     while let Some(refused) = refusals.recv().await {
         let RefusedCredentials { upstream, group, name, status, .. } = refused;
-        let record = ChangeRecord {
-            group: Some(group),
-            object: ObjectLine { kind: "upstream".to_owned(), id: Some(upstream.0), name: Some(name) },
-            ..ChangeRecord::by_system(
-                clock.now(),
-                "upstream.sign_in",
-                format!("the upstream refused its stored credentials ({status})"),
-            )
-        };
-        audit.change(record).await;
+        let outcome = format!("the upstream refused its stored credentials ({status})");
+        let record = ChangeRecord::by_system(clock.now(), "upstream.sign_in", outcome);
+        audit
+            .change(ChangeRecord { group: Some(group), ..record.about("upstream", Some(upstream.0), Some(name)) })
+            .await;
     }
 }

@@ -16,7 +16,7 @@ use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 use roadstead_proto::metadata::{MetaError, MetaStore};
 use roadstead_proto::time::HOUR;
 use roadstead_records::metrics::RegistryMetrics;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
@@ -73,7 +73,7 @@ impl WarmUpSchedule {
         let mut last: HashMap<RegistryId, LastWarmUp> = HashMap::new();
         let runs = ConcurrencyLimits::new(RUNS_MAX, RUNS_OF_A_GROUP_MAX);
         loop {
-            tokio::time::sleep(DUE_CHECK_EVERY).await;
+            sleep(DUE_CHECK_EVERY).await;
             let is_responsible = self.session.is_oldest_in_region();
             let snapshot = self.snapshots.current();
             let scheduled =
@@ -88,8 +88,8 @@ impl WarmUpSchedule {
                     let group = view.registry.group;
                     let task = AbortOnDropHandle::new(tokio::spawn(async move {
                         let _slot = runs.take(&group).await;
-                        let _ = tokio::time::timeout(HOUR * list.every_hours, schedule.download(id, &list)).await;
-                        tokio::time::sleep(PAUSE_AFTER_RUN).await;
+                        let _ = timeout(HOUR * list.every_hours, schedule.download(id, &list)).await;
+                        sleep(PAUSE_AFTER_RUN).await;
                     }));
                     last.insert(id, LastWarmUp { scheduled: scheduled.clone(), began: Instant::now(), task });
                 }

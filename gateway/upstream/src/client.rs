@@ -30,16 +30,16 @@ use url::Url;
 
 use crate::authentication::bearer_token_and_realm_trust::{Authorization, UpstreamTokens};
 use crate::authentication::refused_password_backoff::{CredentialGuard, RefusedCredentials, UpstreamAccount};
-use crate::error::UpstreamFault;
+use crate::error::{Result, UpstreamFault};
 use crate::health::by_source::{Circuit, CircuitBreakers, REPORTED_SOURCES_MAX};
 use crate::health::rate_budget::RateLimitStatus;
 use crate::passwords::Passwords;
+use crate::protocol::attribute_traffic_to_clients::{RequestCounter, StatisticsSink};
 use crate::protocol::classify_response::retry_after;
 use crate::protocol::concurrency_limits::request_slots;
 use crate::protocol::deadline::Deadline;
 use crate::protocol::host_in_errors;
 use crate::protocol::parse_challenge::SentChallenge;
-use crate::protocol::statistics::{RequestCounter, StatisticsSink};
 
 /// How long the gateway avoids parallel range requests to an upstream that has ignored or refused one, or has sent a
 /// damaged layer. After a 429 or 503, a host also gets fewer parallel ranges and prefetches for this long.
@@ -346,7 +346,7 @@ impl UpstreamClient {
         hop: Hop<'_>,
         authorization: Option<&Authorization>,
         deadline: &Deadline,
-    ) -> Result<HttpResponse, UpstreamFault> {
+    ) -> Result<HttpResponse> {
         let mut repeats = 0;
         loop {
             let response = self.send_once(view, hop.clone(), authorization, deadline).await?;
@@ -365,7 +365,7 @@ impl UpstreamClient {
         Hop { method, url, mut headers, bulk, referred_by }: Hop<'_>,
         authorization: Option<&Authorization>,
         deadline: &Deadline,
-    ) -> Result<HttpResponse, UpstreamFault> {
+    ) -> Result<HttpResponse> {
         // The number of requests that wait for headers is limited to bound memory use: incomplete response headers may
         // take hundreds of KiB for each request.
         let _slot = deadline.turn(&self.requests, &view.source).await?;

@@ -130,6 +130,9 @@ pub enum UpstreamFault {
     },
 }
 
+/// The result of work that an upstream can make fail.
+pub type Result<T, E = UpstreamFault> = std::result::Result<T, E>;
+
 const SEE_LOG: &str = "the gateway's log has the cause";
 const FOREIGN_REALM: &str = "is on another domain or lacks HTTPS, so the credentials were not sent; the upstream's setting \
                              `token_host` (--token-host) allows a host on another domain";
@@ -147,6 +150,10 @@ fn after_pause(fault: &UpstreamFault) -> String {
 impl UpstreamFault {
     pub fn timeout(waited: Duration) -> Self {
         transport_fault(ExchangeError::timeout(waited))
+    }
+
+    pub(crate) fn bad_answer(cause: &str) -> Self {
+        Self::BadAnswer(cause.to_owned())
     }
 
     pub(super) fn of_status(status: StatusCode, retry_after: Option<Duration>) -> Self {

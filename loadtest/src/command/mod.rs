@@ -33,13 +33,14 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    pub(crate) fn run(self) -> anyhow::Result<ExitCode> {
+    #[tokio::main]
+    pub(crate) async fn run(self) -> anyhow::Result<ExitCode> {
         match self {
-            Command::Demo => tokio::runtime::Runtime::new()?.block_on(demo::run())?,
-            Command::Run(args) => return tokio::runtime::Runtime::new()?.block_on(run::run(*args)),
-            Command::Join(args) => tokio::runtime::Runtime::new()?.block_on(drivers::join(args))?,
+            Command::Demo => demo::run().await?,
+            Command::Run(args) => return run::run(*args).await,
+            Command::Join(args) => drivers::join(args).await?,
             Command::Scenario(args) => run::print_scenario(args)?,
-            Command::Upstream(args) => upstream::run(*args)?,
+            Command::Upstream(args) => upstream::run(*args).await?,
         }
         Ok(ExitCode::SUCCESS)
     }

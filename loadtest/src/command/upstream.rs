@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -33,8 +32,8 @@ pub(crate) struct Args {
     profile: Profile,
     /// An image to serve, as NAME:TAG=SEED:SIZE,SIZE,… with one size per layer. For example `library/demo:1=7:1MiB,20MB`.
     /// Can be repeated.
-    #[arg(long = "image", value_name = "IMAGE", default_value = DEFAULT_IMAGE)]
-    images: Vec<ImageArg>,
+    #[arg(long = "image", value_name = "IMAGE", default_value = DEFAULT_IMAGE, value_parser = recipe)]
+    images: Vec<Recipe>,
     /// Generate layers as tar archives that can be unpacked.
     #[arg(long)]
     tar: bool,
@@ -82,12 +81,7 @@ impl Args {
     }
 }
 
-pub(crate) fn run(args: Args) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    runtime.block_on(serve(args))
-}
-
-async fn serve(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     // The handlers are installed before anything is printed: a script may send the signal as soon as it reads the first
     // line.
     let mut terminate = signal(SignalKind::terminate())?;
@@ -103,7 +97,7 @@ async fn serve(args: Args) -> anyhow::Result<()> {
         println!("control API: {url}/_control/");
     }
     let project = upstream.project().map_or_else(String::new, |project| format!("{project}/"));
-    for ImageArg(recipe) in &args.images {
+    for recipe in &args.images {
         let image = upstream.create_image(Recipe { tar: args.tar, ..recipe.clone() }).await;
         println!("{}/{project}{}:{}  {}", upstream.addr(), image.repository, image.tag, image.digest);
         for blob in image.blobs {
@@ -128,24 +122,17 @@ fn create_authority(directory: &Path, listen: SocketAddr) -> anyhow::Result<Arc<
     Ok(Arc::new(authority))
 }
 
-/// The value of `--image`, in the form `NAME:TAG=SEED:SIZE,SIZE,…`, with one size for each layer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct ImageArg(Recipe);
-
-impl FromStr for ImageArg {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let malformed = || format!("`{text}` is not a valid image: expected NAME:TAG=SEED:SIZE,SIZE,…");
-        let (name, recipe) = text.split_once('=').ok_or_else(malformed)?;
-        let (repository, tag) = name.rsplit_once(':').ok_or_else(malformed)?;
-        let (seed, sizes) = recipe.split_once(':').ok_or_else(malformed)?;
-        let seed = seed.parse().map_err(|_| malformed())?;
-        let layers = sizes.split(',').map(size).collect::<Result<_, _>>()?;
-        let recipe = Recipe { repository: repository.to_owned(), tag: tag.to_owned(), seed, layers, tar: false };
-        recipe.check().map_err(|error| error.to_string())?;
-        Ok(Self(recipe))
-    }
+/// Parses the value of `--image`, in the form `NAME:TAG=SEED:SIZE,SIZE,…`, with one size for each layer.
+fn recipe(text: &str) -> Result<Recipe, String> {
+    let malformed = || format!("`{text}` is not a valid image: expected NAME:TAG=SEED:SIZE,SIZE,…");
+    let (name, recipe) = text.split_once('=').ok_or_else(malformed)?;
+    let (repository, tag) = name.rsplit_once(':').ok_or_else(malformed)?;
+    let (seed, sizes) = recipe.split_once(':').ok_or_else(malformed)?;
+    let seed = seed.parse().map_err(|_| malformed())?;
+    let layers = sizes.split(',').map(size).collect::<Result<_, _>>()?;
+    let recipe = Recipe { repository: repository.to_owned(), tag: tag.to_owned(), seed, layers, tar: false };
+    recipe.check().map_err(|error| error.to_string())?;
+    Ok(recipe)
 }
 
 fn credentials(text: &str) -> Result<Credentials, String> {
@@ -163,12 +150,12 @@ mod tests {
 
     #[test]
     fn images_are_named_seeded_and_sized() {
-        let image: ImageArg = "a/b:1=7:10,2KiB".parse().unwrap();
-        assert_eq!((image.0.repository.as_str(), image.0.tag.as_str(), image.0.seed), ("a/b", "1", 7));
-        assert_eq!(image.0.layers, [10, 2048]);
+        let image = recipe("a/b:1=7:10,2KiB").unwrap();
+        assert_eq!((image.repository.as_str(), image.tag.as_str(), image.seed), ("a/b", "1", 7));
+        assert_eq!(image.layers, [10, 2048]);
         for text in ["", "a", "a:1", "a:1=7", "a:1=x:1", "a:1=7:", ":1=7:1", "a:=7:1"] {
-            assert!(text.parse::<ImageArg>().is_err(), "{text}");
+            assert!(recipe(text).is_err(), "{text}");
         }
-        assert!(DEFAULT_IMAGE.parse::<ImageArg>().is_ok());
+        assert!(recipe(DEFAULT_IMAGE).is_ok());
     }
 }

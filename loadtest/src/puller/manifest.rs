@@ -11,17 +11,11 @@ use serde::Deserialize;
 pub(super) struct Descriptor {
     pub(super) digest: String,
     pub(super) size: u64,
-    platform: Option<PlatformField>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-struct PlatformField {
-    os: String,
-    architecture: String,
+    platform: Option<Platform>,
 }
 
 /// The platform of an image, written as `OS/ARCHITECTURE`, such as `linux/amd64`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Platform {
     os: String,
     architecture: String,
@@ -84,11 +78,9 @@ pub(super) fn next(bytes: &[u8], platform: &Platform) -> Result<Next, ManifestEr
     let Some(manifests) = document.manifests else {
         return Ok(Next::Blobs { config: document.config.ok_or(ManifestError::NoImage)?, layers: document.layers });
     };
-    let matches_platform =
-        |field: &PlatformField| field.os == platform.os && field.architecture == platform.architecture;
     // An entry without a platform may be anything, such as a nested index. Entries that state the platform take
     // precedence.
-    let chosen = (manifests.iter().find(|entry| entry.platform.as_ref().is_some_and(matches_platform)))
+    let chosen = (manifests.iter().find(|entry| entry.platform.as_ref() == Some(platform)))
         .or_else(|| manifests.iter().find(|entry| entry.platform.is_none()));
     chosen.cloned().map(Next::Manifest).ok_or_else(|| ManifestError::NoSuchPlatform(platform.clone()))
 }

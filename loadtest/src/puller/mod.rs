@@ -11,7 +11,6 @@ mod transfer;
 pub use manifest::{ManifestError, Platform};
 pub use name::{ImageName, NameError};
 pub use session::{Access, ClientKind, Options, Session};
-pub use session::{accept, reason};
 pub use tally::{Latencies, Quantiles, SharedTally, Tally};
 
 /// The step of a pull that a request belongs to. Error messages name it.

@@ -220,7 +220,7 @@ impl Session {
         let _ = refusal.bytes().await;
         let response = self.exchange(kind, self.client.get(realm), login).await?;
         let status = response.status();
-        let body = response.bytes().await.map_err(|error| PullError::NoAnswer { kind, cause: reason(&error) })?;
+        let body = response.bytes().await.map_err(no_answer(kind))?;
         let token =
             serde_json::from_slice(&body).ok().and_then(|answer: TokenAnswer| answer.token.or(answer.access_token));
         token.map(|token| secret_header(format!("Bearer {token}"))).ok_or(PullError::Refused { kind, status })
@@ -236,7 +236,7 @@ impl Session {
             tokio::time::sleep(self.options.latency).await;
         }
         let request = authorization.into_iter().fold(request, |request, value| request.header(AUTHORIZATION, value));
-        request.send().await.map_err(|error| PullError::NoAnswer { kind, cause: reason(&error) })
+        request.send().await.map_err(no_answer(kind))
     }
 
     /// Counts received bytes, and waits until the bandwidth allows more.
@@ -262,15 +262,18 @@ fn secret_header(text: String) -> Option<HeaderValue> {
 }
 
 /// The `Accept` header of containerd, with all types of manifests.
-pub fn accept() -> String {
+pub(super) fn accept() -> String {
     [Form::Docker.manifest(), Form::Docker.index(), Form::Oci.manifest(), Form::Oci.index(), "*/*"].join(", ")
 }
 
-/// The innermost cause of the error. It has no URL, so that equal failures of different requests are counted together.
-pub fn reason(error: &reqwest::Error) -> String {
-    let mut cause: &dyn std::error::Error = error;
-    while let Some(source) = cause.source() {
-        cause = source;
+/// Describes a failed exchange by its innermost cause. That has no URL, so that equal failures of different requests
+/// are counted together.
+pub(super) fn no_answer(kind: Kind) -> impl Fn(reqwest::Error) -> PullError {
+    move |error| {
+        let mut cause: &dyn std::error::Error = &error;
+        while let Some(source) = cause.source() {
+            cause = source;
+        }
+        PullError::NoAnswer { kind, cause: cause.to_string() }
     }
-    cause.to_string()
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// The number of distinct failure reasons that are kept. Reasons may contain offsets and digests, so there could be any
@@ -54,14 +54,7 @@ impl Tally {
 }
 
 /// The pull counts and latencies of one group of simulated clients. All clients of the group update them.
-#[derive(Clone, Debug, Default)]
-pub struct SharedTally(Arc<Mutex<Tally>>);
-
-impl SharedTally {
-    pub fn lock(&self) -> MutexGuard<'_, Tally> {
-        self.0.lock()
-    }
-}
+pub type SharedTally = Arc<Mutex<Tally>>;
 
 /// A histogram of pull latencies in microseconds, accurate to three significant digits. It is serialised as a list of
 /// `(value, count)` pairs.

@@ -8,7 +8,7 @@ use reqwest::{Client, Response, StatusCode};
 use ring::digest::{Context, SHA256, SHA512};
 
 use super::name::ImageName;
-use super::session::{ClientKind, Session, accept, reason};
+use super::session::{ClientKind, Session, accept, no_answer};
 use super::{Kind, PullError};
 
 /// A download fails after this many consecutive attempts that deliver no new byte.
@@ -86,7 +86,7 @@ impl Transfer<'_> {
             if response.content_length() != Some(RANGE_BYTES.min(size - first)) {
                 return Err(PullError::WrongRange { kind });
             }
-            response.bytes().await.map_err(|error| PullError::NoAnswer { kind, cause: reason(&error) })
+            response.bytes().await.map_err(no_answer(kind))
         };
         let mut ranges = stream::iter((0..size).step_by(RANGE_BYTES as usize)).map(read).buffered(PARALLEL_RANGES);
         while let Some(bytes) = ranges.try_next().await? {
@@ -112,9 +112,7 @@ impl Transfer<'_> {
         let mut response = self.session.send(kind, self.names, request).await?;
         let mut skip = self.already_received(&response, offset)?;
         let limit = if kind == Kind::Blob { self.size.unwrap_or(u64::MAX) } else { MANIFEST_BYTES_MAX };
-        while let Some(chunk) =
-            response.chunk().await.map_err(|error| PullError::NoAnswer { kind, cause: reason(&error) })?
-        {
+        while let Some(chunk) = response.chunk().await.map_err(no_answer(kind))? {
             let duplicate = usize::try_from(skip).unwrap_or(usize::MAX).min(chunk.len());
             skip -= duplicate as u64;
             let new = &chunk[duplicate..];

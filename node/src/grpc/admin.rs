@@ -4,7 +4,6 @@
 use std::pin::Pin;
 
 use futures::{Stream, StreamExt};
-use prost::Message;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore as _};
 use roadstead_rpc::pb::admin::v1 as pb;
@@ -14,7 +13,7 @@ use roadstead_rpc::status::{LEADER_HEADER, was_sent};
 use roadstead_rpc::{CallKind, ProcessRole};
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Result, Status};
 
 use super::Service;
 use crate::membership::{MembershipError, NewMember};
@@ -53,44 +52,19 @@ fn to_status(error: &MembershipError) -> Status {
     }
 }
 
-/// A request to change the raft membership or the leader, which a follower forwards to the leader.
-trait ForwardedChange: Message + Clone + 'static {
-    type Response;
-
-    async fn forward(client: AdminClient<Channel>, request: Request<Self>) -> Result<Response<Self::Response>, Status>;
-}
-
-macro_rules! forwarded_change {
-    ($request:ident, $response:ident, $call:ident) => {
-        impl ForwardedChange for pb::$request {
-            type Response = pb::$response;
-
-            async fn forward(
-                mut client: AdminClient<Channel>,
-                request: Request<Self>,
-            ) -> Result<Response<pb::$response>, Status> {
-                client.$call(request).await
-            }
-        }
-    };
-}
-
-forwarded_change!(AddNodeRequest, AddNodeResponse, add_node);
-forwarded_change!(RemoveNodeRequest, RemoveNodeResponse, remove_node);
-forwarded_change!(TransferLeaderRequest, TransferLeaderResponse, transfer_leader);
-
 impl Service {
-    fn admit_admin<T>(&self, request: &Request<T>) -> Result<(), Status> {
+    fn admit_admin<T>(&self, request: &Request<T>) -> Result<()> {
         self.guard.admit(request, CallKind::Administration)
     }
 
     /// Turns `result`, the outcome of handling the request on this member, into a response. If it is a `NotLeader`
-    /// error with the leader's address, forwards the request to that leader instead.
-    async fn or_forward<T: ForwardedChange>(
+    /// error with the leader's address, forwards the request to that leader instead, by calling `forward`.
+    async fn or_forward<T, R, F: Future<Output = Result<Response<R>>>>(
         &self,
         request: Request<T>,
-        result: Result<T::Response, MembershipError>,
-    ) -> Result<Response<T::Response>, Status> {
+        result: Result<R, MembershipError>,
+        forward: impl FnOnce(AdminClient<Channel>, Request<T>) -> F,
+    ) -> Result<Response<R>> {
         let error = match result {
             Ok(response) => return Ok(Response::new(response)),
             Err(error) => error,
@@ -98,12 +72,12 @@ impl Service {
         let MembershipError::NotLeader { leader: Some(leader) } = &error else {
             return Err(to_status(&error));
         };
-        let (channel, request) = self.prepare_forward(leader, request)?;
-        T::forward(AdminClient::new(channel), request).await
+        let (client, request) = self.prepare_forward(leader, request)?;
+        forward(client, request).await
     }
 
     /// Prepares a call for forwarding to `leader`.
-    fn prepare_forward<T>(&self, leader: &str, request: Request<T>) -> Result<(Channel, Request<T>), Status> {
+    fn prepare_forward<T>(&self, leader: &str, request: Request<T>) -> Result<(AdminClient<Channel>, Request<T>)> {
         let hops = request.metadata().get(HOPS_HEADER).and_then(|hops| hops.to_str().ok()?.parse().ok()).unwrap_or(0);
         if hops >= HOPS_MAX {
             return Err(Status::unavailable(format!(
@@ -115,7 +89,7 @@ impl Service {
             dialer.channel(leader, ProcessRole::Node).map_err(|error| Status::unavailable(error.to_string()))?;
         let mut forwarded = Request::new(request.into_inner());
         forwarded.metadata_mut().insert(HOPS_HEADER, MetadataValue::from(hops + 1));
-        Ok((channel, forwarded))
+        Ok((AdminClient::new(channel), forwarded))
     }
 }
 
@@ -126,44 +100,42 @@ fn only_local(reason: impl std::fmt::Display) -> Status {
     Status::unavailable(text)
 }
 
-type SnapshotPieces = Pin<Box<dyn Stream<Item = Result<pb::SnapshotPiece, Status>> + Send>>;
+type SnapshotPieces = Pin<Box<dyn Stream<Item = Result<pb::SnapshotPiece>> + Send>>;
 
 #[tonic::async_trait]
 impl Admin for Service {
-    async fn init(&self, request: Request<pb::InitRequest>) -> Result<Response<pb::InitResponse>, Status> {
+    async fn init(&self, request: Request<pb::InitRequest>) -> Result<Response<pb::InitResponse>> {
         self.admit_admin(&request)?;
         let cluster = self.node.membership().init().await.map_err(|error| to_status(&error))?;
         Ok(Response::new(pb::InitResponse { cluster }))
     }
 
-    async fn add_node(&self, request: Request<pb::AddNodeRequest>) -> Result<Response<pb::AddNodeResponse>, Status> {
+    async fn add_node(&self, request: Request<pb::AddNodeRequest>) -> Result<Response<pb::AddNodeResponse>> {
         self.admit_admin(&request)?;
         let pb::AddNodeRequest { node, address, voter } = request.get_ref().clone();
         let new = NewMember { node, address, voter };
         let result = self.node.membership().add(&new).await.map(|()| pb::AddNodeResponse {});
-        self.or_forward(request, result).await
+        self.or_forward(request, result, |mut client, request| async move { client.add_node(request).await }).await
     }
 
-    async fn remove_node(
-        &self,
-        request: Request<pb::RemoveNodeRequest>,
-    ) -> Result<Response<pb::RemoveNodeResponse>, Status> {
+    async fn remove_node(&self, request: Request<pb::RemoveNodeRequest>) -> Result<Response<pb::RemoveNodeResponse>> {
         self.admit_admin(&request)?;
         let result = self.node.membership().remove(request.get_ref().node).await.map(|()| pb::RemoveNodeResponse {});
-        self.or_forward(request, result).await
+        self.or_forward(request, result, |mut client, request| async move { client.remove_node(request).await }).await
     }
 
     async fn transfer_leader(
         &self,
         request: Request<pb::TransferLeaderRequest>,
-    ) -> Result<Response<pb::TransferLeaderResponse>, Status> {
+    ) -> Result<Response<pb::TransferLeaderResponse>> {
         self.admit_admin(&request)?;
         let to = Some(request.get_ref().to).filter(|to| *to != 0);
         let result = self.node.membership().transfer(to).await.map(|leader| pb::TransferLeaderResponse { leader });
-        self.or_forward(request, result).await
+        self.or_forward(request, result, |mut client, request| async move { client.transfer_leader(request).await })
+            .await
     }
 
-    async fn status(&self, request: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
+    async fn status(&self, request: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>> {
         // Unlike the other admin calls, this one is open to gateways. It is read-only, and they need it to show the
         // cluster status in the management API.
         self.guard.admit(&request, CallKind::Status)?;
@@ -174,14 +146,14 @@ impl Admin for Service {
 
     type SnapshotStream = SnapshotPieces;
 
-    async fn snapshot(&self, request: Request<pb::SnapshotRequest>) -> Result<Response<SnapshotPieces>, Status> {
+    async fn snapshot(&self, request: Request<pb::SnapshotRequest>) -> Result<Response<SnapshotPieces>> {
         self.guard.admit(&request, CallKind::Snapshot)?;
         if !request.get_ref().local {
             match self.meta.configuration(Consistency::Linearizable).await {
                 Ok(_) => {}
                 Err(MetaError::NotLeader { leader: Some(leader) }) => {
-                    let (channel, request) = self.prepare_forward(&leader, request)?;
-                    return match AdminClient::new(channel).snapshot(request).await {
+                    let (mut client, request) = self.prepare_forward(&leader, request)?;
+                    return match client.snapshot(request).await {
                         Ok(pieces) => Ok(Response::new(Box::pin(pieces.into_inner()))),
                         // The backup request could not be forwarded, because the leader is unreachable. That may last
                         // until a new leader is elected, so the error suggests exporting this node's own copy.

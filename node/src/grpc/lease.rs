@@ -7,14 +7,14 @@ use roadstead_proto::pb::meta::v1::leases_server::Leases;
 use roadstead_proto::wire::{AwaitRelease, KeepAlive, Record};
 use roadstead_rpc::CallKind;
 use roadstead_rpc::status::to_status;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Result};
 
 use super::Service;
 use super::meta::malformed;
 
 #[tonic::async_trait]
 impl Leases for Service {
-    async fn keep_alive(&self, request: Request<pb::KeepAliveRequest>) -> Result<Response<pb::Fleet>, Status> {
+    async fn keep_alive(&self, request: Request<pb::KeepAliveRequest>) -> Result<Response<pb::Fleet>> {
         self.guard.admit(&request, CallKind::Metadata)?;
         let keep_alive = KeepAlive::from_message(request.into_inner()).map_err(malformed)?;
         let fleet =
@@ -25,7 +25,7 @@ impl Leases for Service {
     async fn await_release(
         &self,
         request: Request<pb::AwaitReleaseRequest>,
-    ) -> Result<Response<pb::AwaitReleaseResponse>, Status> {
+    ) -> Result<Response<pb::AwaitReleaseResponse>> {
         self.guard.admit(&request, CallKind::Metadata)?;
         let wait = AwaitRelease::from_message(request.into_inner()).map_err(malformed)?;
         let result =

@@ -10,12 +10,12 @@ use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore as _};
 use roadstead_proto::pb::meta::v1 as pb;
 use roadstead_proto::pb::meta::v1::meta_server::Meta;
-use roadstead_proto::wire::{DecodeError, ReadRequest, Record};
+use roadstead_proto::wire::{ReadRequest, Record};
 use roadstead_rpc::CallKind;
 use roadstead_rpc::revision::{behind, behind_because, put_revision, revision_of};
 use roadstead_rpc::spans::{served, trace_of};
 use roadstead_rpc::status::to_status;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Result, Status};
 
 use super::Service;
 
@@ -23,7 +23,7 @@ use super::Service;
 /// that, the client is told to try another member. A healthy follower catches up in one round trip and one disk write.
 const READ_CATCH_UP: Duration = Duration::from_millis(200);
 
-pub(super) fn malformed(error: DecodeError) -> Status {
+pub(super) fn malformed(error: impl std::fmt::Display) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
@@ -36,7 +36,7 @@ fn with_revision<T>(revision: Revision, message: T) -> Response<T> {
 #[tonic::async_trait]
 impl Meta for Service {
     /// The response metadata has the revision (raft log index) of the state that was read.
-    async fn read(&self, request: Request<pb::ReadRequest>) -> Result<Response<pb::QueryResponse>, Status> {
+    async fn read(&self, request: Request<pb::ReadRequest>) -> Result<Response<pb::QueryResponse>> {
         self.guard.admit(&request, CallKind::Metadata)?;
         served(trace_of(request.metadata()), "roadstead.meta.v1.Meta/Read", async {
             let seen = revision_of(request.metadata());
@@ -52,7 +52,7 @@ impl Meta for Service {
         .await
     }
 
-    async fn propose(&self, request: Request<pb::Proposal>) -> Result<Response<pb::Outcome>, Status> {
+    async fn propose(&self, request: Request<pb::Proposal>) -> Result<Response<pb::Outcome>> {
         self.guard.admit(&request, CallKind::Metadata)?;
         served(trace_of(request.metadata()), "roadstead.meta.v1.Meta/Propose", async {
             let proposal = Proposal::from_message(request.into_inner()).map_err(malformed)?;
@@ -68,11 +68,11 @@ impl Meta for Service {
         .await
     }
 
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<pb::WatchEvent, Status>> + Send>>;
+    type WatchStream = Pin<Box<dyn Stream<Item = Result<pb::WatchEvent>> + Send>>;
 
     /// Streams metadata changes to a gateway. A slow gateway does not delay writes, because its stream is fed from a
     /// shared buffer of recent changes. If it falls behind that buffer, it gets [`MetaError::Compacted`].
-    async fn watch(&self, request: Request<pb::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+    async fn watch(&self, request: Request<pb::WatchRequest>) -> Result<Response<Self::WatchStream>> {
         self.guard.admit(&request, CallKind::Metadata)?;
         // A member that receives no new commits refuses to stream changes. Otherwise the gateway would conclude from
         // the stream that nothing has changed, and would trust stale data.

@@ -105,6 +105,8 @@ pub enum MembershipError {
     Invalid(&'static str),
 }
 
+pub(crate) type Result<T, E = MembershipError> = std::result::Result<T, E>;
+
 /// Why a node refuses to be added.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JoinError {

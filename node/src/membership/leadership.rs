@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use roadstead_proto::limits;
 use tokio::time::{Instant, timeout};
 
-use super::error::{MembershipError, no_quorum, not_leader, unavailable};
+use super::error::{MembershipError, Result, no_quorum, not_leader, unavailable};
 use crate::Timing;
 use crate::raft::config::by_heartbeats;
 use crate::raft::group_name::GroupName;
@@ -39,7 +39,7 @@ impl Leadership {
     }
 
     /// Raft's metrics, if this member leads.
-    pub(crate) fn leading(&self) -> Result<RaftMetrics<Types>, MembershipError> {
+    pub(crate) fn leading(&self) -> Result<RaftMetrics<Types>> {
         if self.name.get().is_none() {
             return Err(MembershipError::NoGroup);
         }
@@ -72,7 +72,7 @@ impl Leadership {
     }
 
     /// Confirms by a quorum that this member leads now.
-    pub(super) async fn confirm(&self) -> Result<(), MembershipError> {
+    pub(super) async fn confirm(&self) -> Result<()> {
         match timeout(self.timing.change_timeout, self.group.ensure_linearizable(by_heartbeats())).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => Err(not_leader(forward)),

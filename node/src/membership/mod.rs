@@ -37,12 +37,13 @@ use openraft::{BasicNode, ChangeMembers, RaftMetrics};
 use roadstead_rpc::pb::raft::v1 as pb;
 use roadstead_rpc::{Dialer, ProcessRole};
 use tokio::time::{Instant, timeout, timeout_at};
+use tracing::{info, warn};
 
 pub(crate) use self::address_check::remote_error;
 use self::address_check::verify_address;
 pub(crate) use self::error::JoinError;
 pub use self::error::MembershipError;
-use self::error::{no_quorum, not_leader, unavailable};
+use self::error::{Result, no_quorum, not_leader, unavailable};
 pub(crate) use self::leadership::Leadership;
 use self::leadership::most_up_to_date;
 use crate::Timing;
@@ -84,7 +85,7 @@ impl MembershipChanges {
     ///
     /// # Errors
     /// Returns an error if the node is already in a group, or waits to be added to one.
-    pub async fn init(&self) -> Result<String, MembershipError> {
+    pub async fn init(&self) -> Result<String> {
         let is_founded = self.group.is_initialized().await.map_err(unavailable)?;
         if let Some(cluster) = self.name.get().map(str::to_owned) {
             return Err(if is_founded {
@@ -98,15 +99,11 @@ impl MembershipChanges {
 
     /// Initialises raft with this node as the only member, and then generates a name for the new group. If raft is
     /// already initialised, only the name is generated, because a crash may have happened between the two steps.
-    pub(crate) async fn found(&self) -> Result<String, MembershipError> {
+    pub(crate) async fn found(&self) -> Result<String> {
         if !self.group.is_initialized().await.map_err(unavailable)? {
             let member = (self.id, BasicNode::new(&self.address));
             self.group.initialize(BTreeMap::from([member])).await.map_err(unavailable)?;
         }
-        self.name_group().await
-    }
-
-    async fn name_group(&self) -> Result<String, MembershipError> {
         let name = new_name().map_err(unavailable)?;
         self.join(name.clone(), 0).await.map_err(unavailable)?;
         Ok(name)
@@ -150,7 +147,7 @@ impl MembershipChanges {
     ///
     /// # Errors
     /// Returns an error if the member was not added or not promoted.
-    pub async fn add(&self, new: &NewMember) -> Result<(), MembershipError> {
+    pub async fn add(&self, new: &NewMember) -> Result<()> {
         if new.node == 0 {
             return Err(MembershipError::Invalid("node numbers begin at 1"));
         }
@@ -178,14 +175,14 @@ impl MembershipChanges {
                 self.call_join(new, joins_after).await?;
                 let learner = BTreeMap::from([(new.node, BasicNode::new(&new.address))]);
                 self.change(ChangeMembers::AddNodes(learner)).await?;
-                tracing::info!(node = new.node, address = new.address, "added a learner");
+                info!(node = new.node, address = new.address, "added a learner");
             }
         }
         self.wait_caught_up(new.node).await?;
         let is_voter = membership.voter_ids().any(|voter| voter == new.node);
         if new.voter && !is_voter {
             self.change(ChangeMembers::AddVoterIds(BTreeSet::from([new.node]))).await?;
-            tracing::info!(node = new.node, address = new.address, "promoted a learner to a voter");
+            info!(node = new.node, address = new.address, "promoted a learner to a voter");
         }
         Ok(())
     }
@@ -196,7 +193,7 @@ impl MembershipChanges {
     /// This stops a deposed leader from inviting a node. Such a leader could not complete the addition. It might also
     /// not know that the node is already a voter: if that voter had lost its data directory, the invitation would let
     /// it vote twice in one term.
-    async fn confirm_absence(&self, node: u64) -> Result<u64, MembershipError> {
+    async fn confirm_absence(&self, node: u64) -> Result<u64> {
         self.leadership.confirm().await?;
         self.wait_committed(0).await?;
         let metrics = self.leadership.leading()?;
@@ -209,7 +206,7 @@ impl MembershipChanges {
     /// Waits until raft's metrics show that the membership at log index `index`, or a later one, is committed, and that
     /// no change is pending. Raft updates its metrics only after a membership change has returned, so the next check
     /// could otherwise see the old membership.
-    async fn wait_committed(&self, index: u64) -> Result<(), MembershipError> {
+    async fn wait_committed(&self, index: u64) -> Result<()> {
         let is_committed = |metrics: &RaftMetrics<Types>| {
             let committed = metrics.committed_membership_config.log_id();
             committed == metrics.membership_config.log_id() && committed.is_some_and(|id| id.index >= index)
@@ -220,7 +217,7 @@ impl MembershipChanges {
 
     /// Invites a new node by sending it the name of the raft group. The node refuses if it has another id or address
     /// than `new` states, or if it already has a raft log.
-    async fn call_join(&self, new: &NewMember, joins_after: u64) -> Result<(), MembershipError> {
+    async fn call_join(&self, new: &NewMember, joins_after: u64) -> Result<()> {
         let join_failed = |reason: String| MembershipError::JoinFailed { address: new.address.clone(), reason };
         let channel =
             self.dialer.channel(&new.address, ProcessRole::Node).map_err(|error| join_failed(error.to_string()))?;
@@ -235,7 +232,7 @@ impl MembershipChanges {
     }
 
     /// Waits until `node` is at most `CAUGHT_UP_LAG` entries behind the log of this leader.
-    async fn wait_caught_up(&self, node: u64) -> Result<(), MembershipError> {
+    async fn wait_caught_up(&self, node: u64) -> Result<()> {
         if node == self.id {
             return Ok(());
         }
@@ -264,7 +261,7 @@ impl MembershipChanges {
     ///
     /// # Errors
     /// Returns an error if the member was not removed.
-    pub async fn remove(&self, node: u64) -> Result<(), MembershipError> {
+    pub async fn remove(&self, node: u64) -> Result<()> {
         self.leadership.wait_for_leader().await;
         let metrics = self.leadership.leading()?;
         let membership = metrics.membership_config.membership();
@@ -288,7 +285,7 @@ impl MembershipChanges {
             ChangeMembers::RemoveNodes(removed)
         };
         self.change(change).await?;
-        tracing::info!(node, "removed a member");
+        info!(node, "removed a member");
         Ok(())
     }
 
@@ -297,7 +294,7 @@ impl MembershipChanges {
     /// # Errors
     /// Returns an error if `to` does not lead afterwards, or if `to` is `None` and no other voter leads. If another
     /// voter was elected, the error names it: the transfer can be repeated there.
-    pub async fn transfer(&self, to: Option<u64>) -> Result<u64, MembershipError> {
+    pub async fn transfer(&self, to: Option<u64>) -> Result<u64> {
         self.leadership.wait_for_leader().await;
         let metrics = self.leadership.leading()?;
         if to == Some(self.id) {
@@ -329,7 +326,7 @@ impl MembershipChanges {
             None => most_up_to_date(&metrics, self.id, &voters, self.timing.election_max)
                 .ok_or(MembershipError::NoSuccessor)?,
         };
-        tracing::info!(to = successor, "transferring the leadership");
+        info!(to = successor, "transferring the leadership");
         let has_successor =
             |metrics: &RaftMetrics<Types>| metrics.current_leader.is_some_and(|leader| leader != self.id);
         let transferred = async {
@@ -361,25 +358,20 @@ impl MembershipChanges {
         }
         let transferred = timeout(self.timing.quorum_timeout, self.transfer(None)).await;
         match transferred.unwrap_or(Err(MembershipError::NoSuccessor)) {
-            Ok(leader) => tracing::info!(leader, "transferred the leadership"),
+            Ok(leader) => info!(leader, "transferred the leadership"),
             Err(error) => {
-                tracing::warn!(%error, "failed to transfer the leadership; the other nodes elect a leader")
+                warn!(%error, "failed to transfer the leadership; the other nodes elect a leader")
             }
         }
     }
 
     /// Checks that `node` is reached at `address`, within `time_limit`.
-    pub(crate) async fn verify_address(
-        &self,
-        node: u64,
-        address: &str,
-        time_limit: Duration,
-    ) -> Result<(), MembershipError> {
+    pub(crate) async fn verify_address(&self, node: u64, address: &str, time_limit: Duration) -> Result<()> {
         verify_address(&self.dialer, &self.name, node, address, time_limit).await
     }
 
     /// Makes one membership change, after any that is in progress. It is committed when this returns.
-    pub(crate) async fn change(&self, change: ChangeMembers<u64, BasicNode>) -> Result<(), MembershipError> {
+    pub(crate) async fn change(&self, change: ChangeMembers<u64, BasicNode>) -> Result<()> {
         let changed = async {
             loop {
                 match self.group.change_membership(change.clone(), false).await {
@@ -403,7 +395,7 @@ impl MembershipChanges {
 }
 
 /// Checks that no other member has `address`.
-fn check_address_free(membership: &raft::Membership, node: u64, address: &str) -> Result<(), MembershipError> {
+fn check_address_free(membership: &raft::Membership, node: u64, address: &str) -> Result<()> {
     match membership.nodes().find(|(other, member)| **other != node && member.addr == address) {
         Some((other, _)) => Err(MembershipError::AddressTaken { node: *other, address: address.to_owned() }),
         None => Ok(()),

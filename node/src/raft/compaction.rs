@@ -5,7 +5,7 @@
 //! bytes for each byte of log, and the log stays smaller than half of the state. Raft asks this module after a fixed
 //! number of entries whether a snapshot is due.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::config::Compaction;
 
@@ -14,36 +14,27 @@ pub(crate) struct Compactor {
     compaction: Compaction,
     /// Bytes by which the log has grown since the last snapshot began.
     growth: AtomicU64,
-    /// Whether a snapshot was requested explicitly.
-    is_requested: AtomicBool,
 }
 
 impl Compactor {
     /// Creates the tracker that decides when a raft snapshot is due. `growth` is the number of bytes by which the log
     /// has already grown since the last snapshot.
     pub(crate) fn new(compaction: Compaction, growth: u64) -> Self {
-        Self { compaction, growth: AtomicU64::new(growth), is_requested: AtomicBool::new(false) }
+        Self { compaction, growth: AtomicU64::new(growth) }
     }
 
-    pub(super) fn add_growth(&self, bytes: u64) {
+    pub(crate) fn add_growth(&self, bytes: u64) {
         self.growth.fetch_add(bytes, Ordering::Relaxed);
-    }
-
-    /// Forces a snapshot the next time that raft checks whether one is due, however little the log has grown.
-    pub(crate) fn request_snapshot(&self) {
-        self.is_requested.store(true, Ordering::Relaxed);
     }
 
     /// Whether a snapshot is due, given the size of the last one.
     pub(super) fn is_due(&self, snapshot_bytes: u64) -> bool {
         let share = snapshot_bytes / 100 * self.compaction.log_percent_min;
-        self.is_requested.load(Ordering::Relaxed)
-            || self.growth.load(Ordering::Relaxed) >= self.compaction.log_bytes_min.max(share)
+        self.growth.load(Ordering::Relaxed) >= self.compaction.log_bytes_min.max(share)
     }
 
-    /// Called when a snapshot begins. Resets the count of log growth, and clears an explicit request for a snapshot.
+    /// Called when a snapshot begins. Resets the count of log growth.
     pub(super) fn reset(&self) {
-        self.is_requested.store(false, Ordering::Relaxed);
         self.growth.store(0, Ordering::Relaxed);
     }
 }
@@ -64,15 +55,6 @@ mod tests {
         compactor.add_growth(1);
         assert!(compactor.is_due(10) && compactor.is_due(200));
         assert!(!compactor.is_due(300));
-        compactor.reset();
-        assert!(!compactor.is_due(0));
-    }
-
-    #[test]
-    fn a_requested_snapshot_is_due_at_once() {
-        let compactor = compactor();
-        compactor.request_snapshot();
-        assert!(compactor.is_due(1 << 40));
         compactor.reset();
         assert!(!compactor.is_due(0));
     }

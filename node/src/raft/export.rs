@@ -4,8 +4,8 @@ use std::io;
 
 use futures::Stream;
 
+use super::snapshot::Export;
 use crate::blocking::blocking;
-use crate::raft::snapshot::Export;
 use crate::store::state::View;
 
 /// Streams the metadata in `view` in the format of a raft snapshot file. Nothing is written to disk. A slow consumer

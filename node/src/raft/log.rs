@@ -10,10 +10,10 @@ use std::sync::Arc;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 
+use super::log_file::LogFile;
 use super::log_writer::{LogOperation, Writer};
 use super::{Entry, LogId, Types, Vote};
 use crate::blocking::blocking;
-use crate::raft::log_file::LogFile;
 use crate::store::state::StateFile;
 
 /// The maximum size of the log entries in one replication request, in bytes. It is small enough for a follower to write

@@ -9,6 +9,7 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
+use openraft::LogIdOptionExt as _;
 use parking_lot::{Mutex, MutexGuard};
 use redb::{ReadTransaction, ReadableDatabase, ReadableTable, WriteTransaction};
 
@@ -61,17 +62,16 @@ impl PendingLog {
     /// The index up to which the log file marks entries as discarded by compaction. The value in memory may be ahead of
     /// it.
     pub(super) fn purged_on_disk(&self) -> Option<u64> {
-        self.saved_purged.map(|id| id.index)
+        self.saved_purged.index()
     }
 
     /// Estimates the size of the log entries after the index `covered`. It assumes that all entries have the same size
     /// and together fill the file of `bytes` bytes. The estimate tends to be too high, because the file also contains
     /// free space.
     fn estimate_bytes_after(&self, covered: Option<u64>, bytes: u64) -> u64 {
-        let next = |index: Option<u64>| index.map_or(0, |index| index + 1);
-        let first = next(self.purged.map(|id| id.index));
-        let end = next(self.last.map(|id| id.index));
-        let after = end.saturating_sub(first.max(next(covered)));
+        let first = self.purged.next_index();
+        let end = self.last.next_index();
+        let after = end.saturating_sub(first.max(covered.map_or(0, |index| index + 1)));
         if after == 0 { 0 } else { (u128::from(bytes) * u128::from(after) / u128::from(end - first)) as u64 }
     }
 
@@ -83,7 +83,7 @@ impl PendingLog {
     /// Whether the commit index should be saved. That is so if it differs from the one in the log file, and the log
     /// contains the committed entry.
     pub(super) fn committed_is_unsaved(&self) -> bool {
-        self.committed != self.saved_committed && self.committed.map(|id| id.index) <= self.last.map(|id| id.index)
+        self.committed != self.saved_committed && self.committed.index() <= self.last.index()
     }
 }
 
@@ -133,14 +133,13 @@ impl LogFile {
     }
 
     pub(crate) fn last_index(&self) -> Option<u64> {
-        self.tail().last.map(|last| last.index)
+        self.tail().last.index()
     }
 
     /// Number of entries in the log.
     pub(crate) fn length(&self) -> u64 {
         let tail = self.tail();
-        let index = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
-        index(tail.last) - index(tail.purged)
+        tail.last.next_index() - tail.purged.next_index()
     }
 
     /// Whether the log holds neither a vote nor an entry.
@@ -158,8 +157,8 @@ impl LogFile {
     pub(super) fn read(&self, from: u64, to: u64, bytes: usize) -> io::Result<Vec<Entry>> {
         let (from, on_disk_until, transaction, pending) = {
             let tail = self.tail();
-            let from = from.max(tail.purged.map_or(0, |purged| purged.index + 1));
-            let to = to.min(tail.last.map_or(0, |last| last.index + 1));
+            let from = from.max(tail.purged.next_index());
+            let to = to.min(tail.last.next_index());
             if from >= to {
                 return Ok(Vec::new());
             }

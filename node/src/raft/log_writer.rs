@@ -19,8 +19,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::codec::StoredValue;
 use super::compaction::Compactor;
+use super::log_file::LogFile;
 use super::{Entry, LogId, Types, Vote};
-use crate::raft::log_file::LogFile;
 use crate::store::files::failed;
 use crate::store::layout::{COMMITTED, ENTRIES, FACTS, PURGED, VOTE};
 
@@ -96,24 +96,24 @@ impl Writer {
     }
 
     pub(super) fn append(&self, entries: Vec<Arc<Entry>>, flushed: IOFlushed<Types>) -> io::Result<()> {
-        self.send(Job { operation: LogOperation::Append(entries), receiver: ResultReceiver::Raft(flushed) })
+        self.send(LogOperation::Append(entries), ResultReceiver::Raft(flushed))
     }
 
     /// Queues the removal of the log entries up to and including `upto`, and returns without waiting for it.
     pub(super) fn purge(&self, upto: LogId) -> io::Result<()> {
-        self.send(Job { operation: LogOperation::Purge(upto), receiver: ResultReceiver::None })
+        self.send(LogOperation::Purge(upto), ResultReceiver::None)
     }
 
     /// Tells the writer that raft's commit index has advanced, so that it is saved with the next write to the log file.
     pub(super) fn committed_advanced(&self) {
         // The error is ignored. Sending fails only if the writer has stopped, and the next append or vote reports that.
-        let _ = self.send(Job { operation: LogOperation::CommittedAdvanced, receiver: ResultReceiver::None });
+        let _ = self.send(LogOperation::CommittedAdvanced, ResultReceiver::None);
     }
 
     /// Runs one operation. Returns once it is durable.
     pub(super) async fn run(&self, operation: LogOperation) -> io::Result<()> {
         let (sender, receiver) = oneshot::channel();
-        self.send(Job { operation, receiver: ResultReceiver::Caller(sender) })?;
+        self.send(operation, ResultReceiver::Caller(sender))?;
         receiver.await.unwrap_or_else(|_| Err(stopped()))
     }
 
@@ -122,8 +122,8 @@ impl Writer {
         self.run(LogOperation::Flush).await
     }
 
-    fn send(&self, job: Job) -> io::Result<()> {
-        self.queue.send(job).map_err(|_| stopped())
+    fn send(&self, operation: LogOperation, receiver: ResultReceiver) -> io::Result<()> {
+        self.queue.send(Job { operation, receiver }).map_err(|_| stopped())
     }
 }
 
@@ -213,8 +213,7 @@ fn can_be_delayed(batch: &[Job]) -> bool {
 
 /// Writes the batch `first` to the log file, and then further batches until the queue is empty. Returns the queue, and
 /// whether the last transaction succeeded.
-fn commit_all(file: &LogFile, first: Vec<Job>, mut jobs: Jobs) -> (Jobs, bool) {
-    let mut batch = first;
+fn commit_all(file: &LogFile, mut batch: Vec<Job>, mut jobs: Jobs) -> (Jobs, bool) {
     loop {
         let succeeded = commit(file, batch);
         batch = std::iter::from_fn(|| jobs.try_recv().ok()).take(BATCH_MAX).collect();

@@ -23,7 +23,7 @@ use roadstead_state::apply;
 
 use super::codec::StoredValue;
 use super::compaction::Compactor;
-use super::snapshot::{SnapshotFile, Snapshots};
+use super::snapshot::{SnapshotFile, Snapshots, meta_of};
 use super::{ApplyAnswer, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, Write};
 use crate::blocking::blocking;
 use crate::store::files::{damaged, failed};
@@ -59,8 +59,8 @@ impl Machine {
         feed: Arc<ChangeFeed>,
         compactor: Arc<Compactor>,
     ) -> io::Result<Self> {
-        let (applied, membership) = decode_applied_state(state.read()?.applied_state()?)?;
-        Ok(Self { state, snapshots, feed, compactor, applied, membership })
+        let meta = meta_of(&state.read()?.applied_state()?)?;
+        Ok(Self { state, snapshots, feed, compactor, applied: meta.last_log_id, membership: meta.last_membership })
     }
 
     async fn apply_batch(&mut self, batch: Vec<EntryResponder<Types>>) -> io::Result<()> {
@@ -104,11 +104,6 @@ impl Machine {
         let state = Arc::clone(&self.state);
         blocking(move || state.checkpoint()).await
     }
-}
-
-fn decode_applied_state(applied_state: AppliedState) -> io::Result<(Option<LogId>, StoredMembership)> {
-    let applied = applied_state.applied.map(LogId::from_message).transpose()?;
-    Ok((applied, applied_state.membership.map(StoredMembership::from_message).transpose()?.unwrap_or_default()))
 }
 
 fn apply_entries(rows: &mut WriteRows<'_>, entries: &[Entry]) -> io::Result<Vec<ApplyAnswer>> {
@@ -162,9 +157,10 @@ impl RaftStateMachine<Types> for Machine {
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFile) -> io::Result<()> {
         let state = Arc::clone(&self.state);
         let snapshots = Arc::clone(&self.snapshots);
-        let meta = meta.clone();
-        let installed = blocking(move || install(&state, &snapshots, meta, snapshot));
-        (self.applied, self.membership) = decode_applied_state(installed.await?)?;
+        let expected = meta.clone();
+        blocking(move || install(&state, &snapshots, expected, snapshot)).await?;
+        self.applied = meta.last_log_id;
+        self.membership = meta.last_membership.clone();
         self.feed.compact(Revision(self.applied.map_or(0, |id| id.index)));
         Ok(())
     }
@@ -177,14 +173,8 @@ impl RaftStateMachine<Types> for Machine {
 /// Installs a raft snapshot: replaces the snapshot file first, and then rebuilds the state file from it. If the process
 /// crashes in between, the next start completes the installation. With the opposite order, a crash would leave a
 /// snapshot that is too old for other members to catch up from.
-fn install(
-    state: &StateFile,
-    snapshots: &Snapshots,
-    meta: SnapshotMeta,
-    snapshot: SnapshotFile,
-) -> io::Result<AppliedState> {
+fn install(state: &StateFile, snapshots: &Snapshots, meta: SnapshotMeta, snapshot: SnapshotFile) -> io::Result<()> {
     let mut reader = snapshot.reader()?;
-    let applied_state = reader.applied_state();
     if reader.meta()? != meta {
         return Err(damaged("the content of the snapshot does not match its metadata"));
     }
@@ -193,9 +183,8 @@ fn install(
         while let Some((key, value)) = reader.next_row()? {
             rows.put_whole(&key, &value)?;
         }
-        Ok(applied_state.clone())
-    })?;
-    Ok(applied_state)
+        Ok(reader.applied_state())
+    })
 }
 
 /// Writes one snapshot in the background.

@@ -7,7 +7,6 @@
 //! A group of one sends no RPCs and uses the same code.
 
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::io::{self, Read};
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,23 +27,22 @@ use openraft::raft::{
 use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
 use prost::Message as _;
-use roadstead_proto::limits;
-use roadstead_proto::limits::NODE_CALL_TIMEOUT;
+use roadstead_proto::limits::{NODE_CALL_TIMEOUT, RPC_MESSAGE_MAX};
 use roadstead_proto::time::Timestamp;
 use roadstead_rpc::pb::raft::v1 as pb;
 use roadstead_rpc::pb::raft::v1::raft_client::RaftClient;
 use roadstead_rpc::{Dialer, ProcessRole};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use super::codec::StoredValue;
+use super::group_name::GroupName;
 use super::slow_members::SlowMembers;
 use super::snapshot::SnapshotFile;
 use super::{Snapshot, Types, Vote, wire};
 use crate::blocking::blocking;
 use crate::clock_skew::ClockSkew;
-use crate::raft::group_name::GroupName;
 
 /// The assumed throughput of a slow link between members. The timeout of an `AppendEntries` call is extended by the
 /// time that its payload takes at this rate.
@@ -202,7 +200,7 @@ impl Peer {
 
 /// A client with Roadstead's message size limit.
 pub(crate) fn raft_client(channel: Channel) -> RaftClient<Channel> {
-    RaftClient::new(channel).max_decoding_message_size(limits::RPC_MESSAGE_MAX)
+    RaftClient::new(channel).max_decoding_message_size(RPC_MESSAGE_MAX)
 }
 
 /// An invalid response means that the remote member is faulty or incompatible, so an immediate retry does not help.
@@ -311,7 +309,7 @@ impl TransferProgress {
             if last.replace(sent) == Some(sent) {
                 return;
             }
-            tokio::time::sleep(SNAPSHOT_STALL).await;
+            sleep(SNAPSHOT_STALL).await;
         }
     }
 }

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use roadstead_proto::format_version::{FORMAT_VERSION, OtherFormat};
 use roadstead_rpc::pb::raft::v1 as pb;
+use roadstead_rpc::pb::raft::v1::snapshot_record::Record;
 use sha2::{Digest, Sha256};
 
 use super::codec::StoredValue;
@@ -181,21 +182,21 @@ impl Incoming {
     }
 }
 
-fn header_record(applied_state: &AppliedState) -> pb::snapshot_record::Record {
-    pb::snapshot_record::Record::Header(pb::SnapshotHeader {
+fn header_record(applied_state: &AppliedState) -> Record {
+    Record::Header(pb::SnapshotHeader {
         format: FORMAT_VERSION,
         last_applied: applied_state.applied,
         membership: applied_state.membership.clone(),
     })
 }
 
-fn row_record(key: &[u8], value: &[u8]) -> pb::snapshot_record::Record {
+fn row_record(key: &[u8], value: &[u8]) -> Record {
     let (table, key) = key.split_at(TABLE_ID_BYTES.min(key.len()));
     let table = table.iter().fold(0, |id, byte| id << 8 | u32::from(*byte));
-    pb::snapshot_record::Record::Row(pb::SnapshotRow { table, key: key.to_vec(), value: value.to_vec() })
+    Record::Row(pb::SnapshotRow { table, key: key.to_vec(), value: value.to_vec() })
 }
 
-fn meta_of(applied_state: &AppliedState) -> io::Result<SnapshotMeta> {
+pub(super) fn meta_of(applied_state: &AppliedState) -> io::Result<SnapshotMeta> {
     Ok(SnapshotMeta {
         last_log_id: applied_state.applied.map(LogId::from_message).transpose()?,
         last_membership: applied_state
@@ -219,8 +220,8 @@ impl<W: Write> RecordWriter<W> {
         Self { out, hash: Sha256::new(), rows: 0 }
     }
 
-    fn write(&mut self, record: pb::snapshot_record::Record) -> io::Result<()> {
-        self.rows += u64::from(matches!(record, pb::snapshot_record::Record::Row(_)));
+    fn write(&mut self, record: Record) -> io::Result<()> {
+        self.rows += u64::from(matches!(record, Record::Row(_)));
         let bytes = pb::SnapshotRecord { record: Some(record) }.encode_length_delimited_to_vec();
         self.hash.update(&bytes);
         self.out.write_all(&bytes)
@@ -233,7 +234,7 @@ impl<W: Write> RecordWriter<W> {
 
     fn write_trailer(&mut self) -> io::Result<()> {
         let trailer = pb::SnapshotTrailer { rows: self.rows, sha256: self.hash.clone().finalize().to_vec() };
-        self.write(pb::snapshot_record::Record::Trailer(trailer))
+        self.write(Record::Trailer(trailer))
     }
 }
 
@@ -294,7 +295,7 @@ impl Reader {
         let mut input = BufReader::with_capacity(1 << 20, file);
         let mut hash = Sha256::new();
         let bytes = read_record(&mut input)?;
-        let Some(pb::snapshot_record::Record::Header(header)) = decode_record(&bytes)? else {
+        let Some(Record::Header(header)) = decode_record(&bytes)? else {
             return Err(damaged("the snapshot does not begin with a header"));
         };
         OtherFormat::check(header.format).map_err(failed)?;
@@ -317,13 +318,13 @@ impl Reader {
     pub(crate) fn next_row(&mut self) -> io::Result<Option<(Vec<u8>, Vec<u8>)>> {
         let bytes = read_record(&mut self.input)?;
         match decode_record(&bytes)? {
-            Some(pb::snapshot_record::Record::Row(row)) => {
+            Some(Record::Row(row)) => {
                 self.hash.update(&bytes);
                 self.rows += 1;
                 let table = u16::try_from(row.table).map_err(failed)?;
                 Ok(Some(([&table.to_be_bytes()[..], &row.key].concat(), row.value)))
             }
-            Some(pb::snapshot_record::Record::Trailer(trailer)) => {
+            Some(Record::Trailer(trailer)) => {
                 let is_complete = trailer.rows == self.rows && trailer.sha256 == self.hash.clone().finalize()[..];
                 if is_complete {
                     Ok(None)
@@ -336,7 +337,7 @@ impl Reader {
     }
 }
 
-fn decode_record(bytes: &[u8]) -> io::Result<Option<pb::snapshot_record::Record>> {
+fn decode_record(bytes: &[u8]) -> io::Result<Option<Record>> {
     Ok(pb::SnapshotRecord::decode_length_delimited(bytes).map_err(failed)?.record)
 }
 

@@ -9,18 +9,7 @@ use roadstead_rpc::pb::admin::v1::admin_client::AdminClient;
 use tokio::time::timeout;
 
 use crate::membership::remote_error;
-use crate::{Node, Role, Status};
-
-fn role(role: Role) -> pb::NodeRole {
-    match role {
-        Role::Waiting => pb::NodeRole::Waiting,
-        Role::Learner => pb::NodeRole::Learner,
-        Role::Follower => pb::NodeRole::Follower,
-        Role::Candidate => pb::NodeRole::Candidate,
-        Role::Leader => pb::NodeRole::Leader,
-        Role::Stopped => pb::NodeRole::Stopped,
-    }
-}
+use crate::{Node, Status};
 
 impl Node {
     /// The status of this raft member. On the leader, it also includes the status of all gateways.
@@ -29,7 +18,7 @@ impl Node {
         let own = pb::NodeStatus {
             node: status.node,
             address: self.membership().address.clone(),
-            role: role(status.role).into(),
+            role: status.role.into(),
             voter: status.voters.contains(&status.node),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             last_log: status.last_log,

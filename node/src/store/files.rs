@@ -132,7 +132,7 @@ pub(crate) fn open_database(
 fn check_format(database: &Database, create_tables: CreateTables) -> io::Result<()> {
     let found = match database.begin_read().map_err(failed)?.open_table(FACTS) {
         Ok(facts) => redb::ReadableTable::get(&facts, FORMAT).map_err(failed)?.map(|value| value.value().to_vec()),
-        Err(redb::TableError::TableDoesNotExist(_)) => None,
+        Err(TableError::TableDoesNotExist(_)) => None,
         Err(error) => return Err(failed(error)),
     };
     match found {

@@ -82,13 +82,14 @@ impl Disk {
         file: File,
         path: &Path,
     ) -> Result<Database, DatabaseError> {
-        let file = self.file_access.open(file)?;
-        let path = path.to_owned();
-        let disk = Arc::clone(self);
-        let has_delayed = AtomicBool::new(false);
-        let delayed = Mutex::default();
-        let is_extended = AtomicBool::new(false);
-        builder.create_with_backend(DatabaseFile { file, path, disk, has_delayed, delayed, is_extended })
+        builder.create_with_backend(DatabaseFile {
+            file: self.file_access.open(file)?,
+            path: path.to_owned(),
+            disk: Arc::clone(self),
+            has_delayed: AtomicBool::new(false),
+            delayed: Mutex::default(),
+            is_extended: AtomicBool::new(false),
+        })
     }
 
     /// Lets syncs wait for space on a full disk, until the returned guard is dropped. Otherwise they fail.

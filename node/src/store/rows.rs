@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use redb::{ReadableTable, Table as WritableTable};
+use redb::{ReadableTable, StorageError, Table as WritableTable};
 use roadstead_state::rows::{Row, Rows, RowsError, RowsMut};
 use roadstead_state::table::Table;
 
@@ -11,11 +11,8 @@ pub(crate) const TABLE_ID_BYTES: usize = 2;
 
 /// Whether the file could not be read, as opposed to containing invalid data.
 pub(crate) fn is_unreadable(error: &RowsError) -> bool {
-    let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<redb::StorageError>());
-    matches!(
-        cause,
-        Some(redb::StorageError::Io(_) | redb::StorageError::PreviousIo | redb::StorageError::DatabaseClosed)
-    )
+    let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<StorageError>());
+    matches!(cause, Some(StorageError::Io(_) | StorageError::PreviousIo | StorageError::DatabaseClosed))
 }
 
 fn full_key(table: Table, key: &[u8]) -> Vec<u8> {

@@ -177,7 +177,9 @@ impl<'a> Images<'a> {
             put(Table::Tags, table::tag_key(id, &key.repository, &key.tag), tag.encode())?;
         }
         for image in 0..self.images {
-            let route = Route { upstream: id, not_here: Vec::new(), routing: self.registry.routing };
+            let key = tag_of(self.registry, image);
+            let served = EntryRef { upstream: id, repository: key.repository, reference: Reference::Tag(key.tag) };
+            let route = Route { served, previous: None, not_here: Vec::new(), routing: self.registry.routing };
             put(Table::Routes, table::route_key(&tag_of(self.registry, image)), route.encode())?;
         }
         for entry in (0..self.entries()).filter(|entry| Self::kind(*entry) == ContentKind::Blob) {

@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::cache::object::{EvictObjects, Evicted, EvictionPosition, ProtectedImages, StoredObject};
-use roadstead_proto::configuration::registry::{Group, GroupId, Link, RegionId, Registry, UpstreamId};
+use roadstead_proto::configuration::registry::{Group, GroupId, Link, RegionId, UpstreamId};
 use roadstead_proto::configuration::rule::ImageRules;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::digest::Digest;
@@ -17,8 +17,7 @@ use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
 use roadstead_proto::time::Timestamp;
 
-use crate::cache::content_of_images::{self, RepositoryImages};
-use crate::cache::references;
+use crate::cache::content_of_images::{self, KeepingRules, RepositoryImages};
 use crate::cache::{entries, last_used, remove_entries};
 use crate::configuration::{cleanup_policies_and_schedule, links};
 use crate::rows::load_all;
@@ -90,11 +89,9 @@ fn evict_in_order(
         protected.iter().filter_map(|pattern| Some((upstream.id, pattern.at(group?, upstream)?))).collect::<Vec<_>>()
     };
     let protected: Vec<_> = upstreams.iter().flat_map(patterns_at).collect();
-    let mut registries: Vec<Registry> = load_all(context.rows, Table::Registries, &[])?;
-    registries.retain(|registry| !registry.rules.is_empty());
     let mut step = Step {
         protected: &protected,
-        registries: &registries,
+        rules: KeepingRules::load(context, &links)?,
         links: &links,
         repositories: HashMap::new(),
         read: 0,
@@ -126,8 +123,8 @@ fn other_user(
         groups.extend(last_used::groups(context, entry)?);
     }
     for group in groups {
-        let exists = || context.rows.get(Table::Groups, &id_key(group.0));
-        if group != object.group && exists()?.is_some() && order.would_keep(context, group, object)? {
+        let exists = || context.rows.contains(Table::Groups, &id_key(group.0));
+        if group != object.group && exists()? && order.would_keep(context, group, object)? {
             return Ok(Some(group));
         }
     }
@@ -138,9 +135,7 @@ fn other_user(
 struct Step<'a> {
     /// The patterns of images that are protected from eviction, each paired with an upstream to which it applies.
     protected: &'a [(UpstreamId, ProtectedImages)],
-    /// The virtual registries that have rules. A rule that pins a tag to a digest, or holds back newer digests, also
-    /// protects images from eviction.
-    registries: &'a [Registry],
+    rules: KeepingRules,
     links: &'a [Link],
     /// The tags and manifests of each repository that this batch of the eviction has loaded so far.
     repositories: HashMap<(UpstreamId, RepositoryName), Repository>,
@@ -204,7 +199,7 @@ impl<'a> Step<'a> {
         let region = &order.region;
         // The object may already have been removed together with the manifest that references it.
         let Some(object) = objects::stored(context, region, digest)? else { return Ok(true) };
-        let references = references::of_digest(context.rows, digest, EVICTION_STEP)?;
+        let references = read::references(context.rows, digest, EVICTION_STEP)?;
         if self.read >= CONTENT_MAX && !references.iter().all(|entry| self.has_loaded(entry)) {
             return Ok(false);
         }
@@ -254,14 +249,10 @@ impl<'a> Step<'a> {
         of_upstream.map(|(_, pattern)| pattern).filter(|pattern| pattern.includes(repository)).collect()
     }
 
-    fn rules(&self, upstream: UpstreamId, repository: &RepositoryName, now: Timestamp) -> Vec<ImageRules> {
-        content_of_images::keeping_rules(self.registries, self.links, upstream, repository, now)
-    }
-
-    /// Whether any configured pattern or registry rule may protect images of this repository from eviction.
-    fn may_protect(&self, upstream: UpstreamId, repository: &RepositoryName, now: Timestamp) -> bool {
+    /// Whether any configured pattern or rule of a group may protect images of this repository from eviction.
+    fn may_protect(&self, upstream: UpstreamId, repository: &RepositoryName) -> bool {
         self.protected.iter().any(|(_, pattern)| pattern.includes(repository))
-            || !self.rules(upstream, repository, now).is_empty()
+            || !self.rules.of(upstream, repository).is_empty()
     }
 
     fn has_loaded(&self, entry: &EntryRef) -> bool {
@@ -276,26 +267,24 @@ impl<'a> Step<'a> {
     ) -> Result<&mut Repository, ApplyError> {
         let key = (upstream, repository.clone());
         if !self.repositories.contains_key(&key) {
-            let now = context.counters.now;
-            let may_protect = self.may_protect(upstream, repository, now);
-            let rules = self.rules(upstream, repository, now);
+            let may_protect = self.may_protect(upstream, repository);
             let content_max = if may_protect { content_of_images::CONTENT_MAX } else { CONTENT_MAX };
             let images = RepositoryImages::load(context, upstream, repository, content_max)?;
             self.read += images.examined;
             let mut protected = HashSet::new();
             let mut is_protected = false;
-            let mut protect = |images: &RepositoryImages, patterns: &[&ProtectedImages]| {
+            let mut protect = |images: &RepositoryImages, patterns: &[&ProtectedImages], rules: &[ImageRules]| {
                 let is_protected_tag = |tag: &Tag| patterns.iter().any(|pattern| pattern.includes_tag(tag));
                 let kept: Vec<_> = rules.iter().flat_map(|rules| rules.kept_digests(&images.histories)).collect();
                 protected.extend(images.content_of_images(is_protected_tag, &kept));
                 is_protected |= images.is_cut && !(patterns.is_empty() && kept.is_empty());
             };
             if may_protect {
-                protect(&images, &self.patterns(upstream, repository));
+                protect(&images, &self.patterns(upstream, repository), &self.rules.of(upstream, repository));
                 for other in links::upstreams_beside(self.links, upstream) {
                     let patterns = self.patterns(other, repository);
                     let images = RepositoryImages::load(context, other, repository, content_max)?;
-                    protect(&images, &patterns);
+                    protect(&images, &patterns, &self.rules.of(other, repository));
                     self.read += images.examined;
                     self.work += 1;
                 }
@@ -313,7 +302,7 @@ impl<'a> Step<'a> {
         references: &[EntryRef],
     ) -> Result<bool, ApplyError> {
         for EntryRef { upstream, repository, .. } in references {
-            if !self.may_protect(*upstream, repository, context.counters.now) {
+            if !self.may_protect(*upstream, repository) {
                 continue;
             }
             if self.patterns(*upstream, repository).into_iter().any(ProtectedImages::is_whole_repository) {
@@ -372,14 +361,11 @@ impl<'a> Step<'a> {
 
     fn remove(&mut self, context: &mut Context<'_>, entry: &EntryRef) -> Result<(), ApplyError> {
         self.work += remove_entries::remove(context, entry, self.links)?;
-        if let Reference::Digest(digest) = &entry.reference
-            && let Some(repository) = self.repositories.get_mut(&(entry.upstream, entry.repository.clone()))
-        {
+        let Reference::Digest(digest) = &entry.reference else { return Ok(()) };
+        if let Some(repository) = self.repositories.get_mut(&(entry.upstream, entry.repository.clone())) {
             repository.images.forget(digest);
         }
-        if let Reference::Digest(digest) = &entry.reference
-            && !read::locations(context.rows, digest)?.is_empty()
-        {
+        if !read::locations(context.rows, digest)?.is_empty() {
             self.removed.push(entry.clone());
         }
         Ok(())

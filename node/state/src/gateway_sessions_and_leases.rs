@@ -7,7 +7,7 @@
 
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::cache::lease::{AcquireRequest, Acquired, Holder, LeaseKey, SessionId};
-use roadstead_proto::epoch::{Epoch, FencingToken, Revision};
+use roadstead_proto::epoch::FencingToken;
 use roadstead_proto::metadata::fleet::Registration;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
@@ -26,7 +26,7 @@ pub(super) fn open_session(context: &mut Context<'_>, registration: &Registratio
         .filter(|(_, session)| session.gateway == gateway.0)
         .map(|(id, _)| id)
         .collect();
-    remove_sessions(context, &previous)?;
+    end_sessions(context, &previous)?;
     let session = Session {
         gateway: gateway.0.clone(),
         region: region.clone(),
@@ -39,13 +39,8 @@ pub(super) fn open_session(context: &mut Context<'_>, registration: &Registratio
 }
 
 pub(super) fn end_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> Result<Outcome, ApplyError> {
-    remove_sessions(context, ids)?;
-    Ok(Outcome::Done)
-}
-
-fn remove_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> Result<(), ApplyError> {
     if ids.is_empty() {
-        return Ok(());
+        return Ok(Outcome::Done);
     }
     // A full scan is cheap, because there is only one lease for each running download.
     for (key, value) in context.rows.scan(Table::Leases, &[], None, usize::MAX)? {
@@ -57,7 +52,7 @@ fn remove_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> Result<(), A
     for id in ids {
         context.rows.delete(Table::Sessions, &id_key(id.0))?;
     }
-    Ok(())
+    Ok(Outcome::Done)
 }
 
 pub(super) fn acquire(context: &mut Context<'_>, request: &AcquireRequest) -> Result<Outcome, ApplyError> {
@@ -66,7 +61,7 @@ pub(super) fn acquire(context: &mut Context<'_>, request: &AcquireRequest) -> Re
     if upstream.epoch != request.upstream_epoch {
         return Err(Refusal::EpochChanged.into());
     }
-    if load::<Session>(context.rows, Table::Sessions, &id_key(request.session.0))?.is_none() {
+    if !context.rows.contains(Table::Sessions, &id_key(request.session.0))? {
         return Err(Refusal::NoSession.into());
     }
     if let Some(digest) = reference.digest()
@@ -93,29 +88,15 @@ pub(super) fn acquire(context: &mut Context<'_>, request: &AcquireRequest) -> Re
 }
 
 pub(super) fn release(context: &mut Context<'_>, key: &LeaseKey, token: FencingToken) -> Result<Outcome, ApplyError> {
-    let key = table::lease_key(key);
-    if holds(context, &key, token)? {
-        context.rows.delete(Table::Leases, &key)?;
-    }
+    end_lease(context, key, token)?;
     Ok(Outcome::Done)
 }
 
-/// Ends a download lease. Fails if `token` is not the token that was issued to the lease's current holder.
-pub(super) fn end_lease(context: &mut Context<'_>, key: &LeaseKey, token: FencingToken) -> Result<(), ApplyError> {
-    let key = table::lease_key(key);
-    if !holds(context, &key, token)? {
-        return Err(Refusal::LeaseLost.into());
+/// Ends a download lease, if `token` is the token that was issued to its current holder. Returns whether it is.
+pub(super) fn end_lease(context: &mut Context<'_>, key: &LeaseKey, token: FencingToken) -> Result<bool, ApplyError> {
+    let is_held = read::lease(context.rows, key)?.is_some_and(|lease| lease.token == token);
+    if is_held {
+        context.rows.delete(Table::Leases, &table::lease_key(key))?;
     }
-    context.rows.delete(Table::Leases, &key)?;
-    Ok(())
-}
-
-fn holds(context: &Context<'_>, key: &[u8], token: FencingToken) -> Result<bool, ApplyError> {
-    Ok(load::<Lease>(context.rows, Table::Leases, key)?.is_some_and(|lease| lease.token == token))
-}
-
-/// Whether a cache was invalidated after a download began, which makes the download's result outdated. `epoch` is the
-/// raft log index of the last invalidation, and `began` is the log index at the start of the download.
-pub(super) fn was_raised_since(epoch: Epoch, began: Revision) -> bool {
-    epoch.0 > began.0
+    Ok(is_held)
 }

@@ -33,10 +33,13 @@ use roadstead_proto::metadata::outcome::{Applied, Change, Changed, Outcome};
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::row::Counters;
 use roadstead_proto::time::CLOCK_TOLERANCE;
-use roadstead_proto::wire::DecodeError;
-use rows::{InvalidKey, RowsError, RowsMut, load, store};
+use rows::{RowsError, RowsMut, load, store};
 use table::Table;
 
+use crate::configuration::{
+    cleanup_policies_and_schedule, first_start, groups, identity_providers, links, prefixes, registries,
+    rules_and_pins, signing_keys, tokens, upstreams,
+};
 use crate::table::id_key;
 
 /// What a command needs while it is applied: the metadata tables, its raft log index (revision), and the counters with
@@ -68,13 +71,12 @@ impl Context<'_> {
     }
 
     fn upstream(&self, id: UpstreamId) -> Result<Upstream, ApplyError> {
-        Ok(load(self.rows, Table::Upstreams, &id_key(id.0))?.ok_or(Refusal::NoUpstream(id))?)
+        Ok(read::upstream(self.rows, id)?.ok_or(Refusal::NoUpstream(id))?)
     }
 
-    /// Refuses the command if the group does not exist.
-    fn check_group(&self, id: GroupId) -> Result<(), ApplyError> {
-        let group: Option<Group> = load(self.rows, Table::Groups, &id_key(id.0))?;
-        group.map(drop).ok_or(Refusal::NoGroup(id).into())
+    /// The row of a group, without its pins. Refuses the command if the group does not exist.
+    fn group(&self, id: GroupId) -> Result<Group, ApplyError> {
+        Ok(load(self.rows, Table::Groups, &id_key(id.0))?.ok_or(Refusal::NoGroup(id))?)
     }
 }
 
@@ -84,20 +86,8 @@ enum ApplyError {
     Refused(Refusal),
 }
 
-impl From<RowsError> for ApplyError {
-    fn from(error: RowsError) -> Self {
-        Self::Rows(error)
-    }
-}
-
-impl From<InvalidKey> for ApplyError {
-    fn from(error: InvalidKey) -> Self {
-        Self::Rows(error.into())
-    }
-}
-
-impl From<DecodeError> for ApplyError {
-    fn from(error: DecodeError) -> Self {
+impl<E: Into<RowsError>> From<E> for ApplyError {
+    fn from(error: E) -> Self {
         Self::Rows(error.into())
     }
 }
@@ -116,7 +106,7 @@ impl From<Refusal> for ApplyError {
 /// # Errors
 /// Only if the host's rows fail. The host must then stop, because its state no longer matches the log.
 pub fn apply(rows: &mut dyn RowsMut, proposal: &Proposal, revision: Revision) -> Result<Applied, RowsError> {
-    let mut counters: Counters = load(rows, Table::Counters, table::COUNTERS_KEY)?.unwrap_or_default();
+    let mut counters = read::counters(rows)?;
     // The state machine's time follows the raft leader's clock. A small step backwards, such as the skew between two
     // leaders, is ignored. A large step backwards is accepted: otherwise one timestamp from a clock that was far ahead
     // would freeze the time until the real time caught up.
@@ -141,62 +131,61 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
             context.may_open_shared_upstreams = *open_shared_upstreams;
             dispatch(context, command)
         }
-        Command::Bootstrap(bootstrap) => configuration::first_start::bootstrap(context, bootstrap),
-        Command::CreateGroup(path) => configuration::groups::create(context, path),
-        Command::ReleasePrefix(prefix) => configuration::prefixes::release(context, prefix),
-        Command::DeleteGroup(id) => configuration::groups::delete(context, *id),
-        Command::CreateRegistry(create) => configuration::registries::create(context, create),
-        Command::UpdateRegistry(update) => configuration::registries::update(context, update),
-        Command::DeleteRegistry(id) => configuration::registries::delete(context, *id),
-        Command::PurgeRegistry(id) => configuration::registries::purge(context, *id),
+        Command::Bootstrap(bootstrap) => first_start::bootstrap(context, bootstrap),
+        Command::CreateGroup(path) => groups::create(context, path),
+        Command::ReleasePrefix(prefix) => prefixes::release(context, prefix),
+        Command::DeleteGroup(id) => groups::delete(context, *id),
+        Command::ChangeRules { group, rules, unpinned, if_rules } => {
+            rules_and_pins::change(context, *group, rules, unpinned, if_rules)
+        }
+        Command::CreateRegistry(create) => registries::create(context, create),
+        Command::UpdateRegistry(update) => registries::update(context, update),
+        Command::DeleteRegistry(id) => registries::delete(context, *id),
+        Command::PurgeRegistry(id) => registries::purge(context, *id),
         Command::CreateUpstream { registry, settings, at_most } => {
-            configuration::upstreams::create(context, *registry, settings, *at_most)
+            upstreams::create(context, *registry, settings, *at_most)
         }
-        Command::CreateUnlinkedUpstream { group, settings } => {
-            configuration::upstreams::create_unlinked(context, *group, settings)
-        }
+        Command::CreateUnlinkedUpstream { group, settings } => upstreams::create_unlinked(context, *group, settings),
         Command::UpdateUpstream { id, settings, if_updated_at } => {
-            configuration::upstreams::update(context, *id, settings, *if_updated_at)
+            upstreams::update(context, *id, settings, *if_updated_at)
         }
         Command::ResealCredentials { upstream, password, id, if_updated_at } => {
-            configuration::upstreams::reseal(context, *upstream, password, *id, *if_updated_at)
+            upstreams::reseal(context, *upstream, password, *id, *if_updated_at)
         }
-        Command::PurgeUpstream(id) => configuration::upstreams::purge(context, *id),
-        Command::DeleteUpstream(id) => configuration::upstreams::delete(context, *id),
+        Command::PurgeUpstream(id) => upstreams::purge(context, *id),
+        Command::DeleteUpstream(id) => upstreams::delete(context, *id),
         Command::Link { registry, upstream, at_most, across_groups } => {
-            configuration::links::create(context, *registry, *upstream, *at_most, *across_groups)
+            links::create(context, *registry, *upstream, *at_most, *across_groups)
         }
         Command::ReplaceLinks { registry, upstreams, at_most, across_groups } => {
-            configuration::links::replace(context, *registry, upstreams, *at_most, *across_groups)
+            links::replace(context, *registry, upstreams, *at_most, *across_groups)
         }
-        Command::MoveLink { id, position } => configuration::links::change_position(context, *id, *position),
-        Command::Unlink(id) => configuration::links::delete(context, *id),
-        Command::PutToken(token) => configuration::tokens::put(context, token),
-        Command::SetAdminToken(hash) => configuration::tokens::set_admin(context, *hash),
+        Command::MoveLink { id, position } => links::change_position(context, *id, *position),
+        Command::Unlink(id) => links::delete(context, *id),
+        Command::PutToken(token) => tokens::put(context, token),
+        Command::SetAdminToken(hash) => tokens::set_admin(context, *hash),
         Command::SignOut { owner, ends_at } => sign_outs::add(context, owner, *ends_at),
-        Command::CreateToken(create) => configuration::tokens::create(context, create),
-        Command::RevokeToken(id) => configuration::tokens::revoke(context, *id),
-        Command::RecordTokenUses(uses) => configuration::tokens::record_uses(context, uses),
-        Command::AddSigningKey { sealed, public, newest } => {
-            configuration::signing_keys::add(context, sealed, *public, *newest)
-        }
-        Command::RetireSigningKey(id) => configuration::signing_keys::retire(context, *id),
-        Command::ResealSigningKey { id, sealed } => configuration::signing_keys::reseal(context, *id, sealed),
+        Command::CreateToken(create) => tokens::create(context, create),
+        Command::RevokeToken(id) => tokens::revoke(context, *id),
+        Command::RecordTokenUses(uses) => tokens::record_uses(context, uses),
+        Command::AddSigningKey { sealed, public, newest } => signing_keys::add(context, sealed, *public, *newest),
+        Command::RetireSigningKey(id) => signing_keys::retire(context, *id),
+        Command::ResealSigningKey { id, sealed } => signing_keys::reseal(context, *id, sealed),
         Command::PutIdentityProvider { id, settings, at_most } => {
-            configuration::identity_providers::put_provider(context, *id, settings, *at_most)
+            identity_providers::put_provider(context, *id, settings, *at_most)
         }
-        Command::DeleteIdentityProvider(id) => configuration::identity_providers::delete_provider(context, *id),
+        Command::DeleteIdentityProvider(id) => identity_providers::delete_provider(context, *id),
         Command::PutClaimRule { id, settings, at_most } => {
-            configuration::identity_providers::put_rule(context, *id, settings, *at_most)
+            identity_providers::put_rule(context, *id, settings, *at_most)
         }
-        Command::DeleteClaimRule(id) => configuration::identity_providers::delete_rule(context, *id),
-        Command::PutGitLab { url, rules } => configuration::identity_providers::put_gitlab(context, url, rules),
-        Command::DeleteGitLab => configuration::identity_providers::delete_gitlab(context),
+        Command::DeleteClaimRule(id) => identity_providers::delete_rule(context, *id),
+        Command::PutGitLab { url, rules } => identity_providers::put_gitlab(context, url, rules),
+        Command::DeleteGitLab => identity_providers::delete_gitlab(context),
         Command::CreateCleanupPolicy { group, settings } => {
-            configuration::cleanup_policies_and_schedule::create(context, *group, *settings)
+            cleanup_policies_and_schedule::create(context, *group, *settings)
         }
-        Command::UpdateCleanupPolicy(update) => configuration::cleanup_policies_and_schedule::update(context, update),
-        Command::DeleteCleanupPolicy(group) => configuration::cleanup_policies_and_schedule::delete(context, *group),
+        Command::UpdateCleanupPolicy(update) => cleanup_policies_and_schedule::update(context, update),
+        Command::DeleteCleanupPolicy(group) => cleanup_policies_and_schedule::delete(context, *group),
         Command::EvictUnused { region, group, protected, confirmed } => {
             eviction_and_protection::evict_unused(context, region, *group, protected, *confirmed)
         }
@@ -213,7 +202,7 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::EvictObjects(eviction) => eviction_and_protection::evict(context, eviction),
         Command::RetireObjects { region, objects } => stored::objects::retire_objects(context, region, objects),
         Command::ForgetRetired { region, objects } => stored::objects::forget(context, region, objects),
-        Command::RecordRoute(key, route) => cache::entries::record_route(context, key, route),
+        Command::RecordRoute(key, route) => cache::tags_and_routes::record_route(context, key, route),
         Command::DropInvalidated => cache::invalidated_entries::drop_next(context),
         Command::Sweep(confirmed) => sweep_expired_rows::step(context, *confirmed),
         Command::RecordUsage { region, touches } => cache::entries::record_usage(context, region, touches),

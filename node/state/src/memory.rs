@@ -120,7 +120,7 @@ impl InMemoryMeta {
 #[async_trait]
 impl MetaStore for InMemoryMeta {
     async fn read(&self, query: Query, _: Consistency) -> Result<QueryResponse, MetaError> {
-        if matches!(query, Query::Tag(_) | Query::TagEntry { .. } | Query::Content(_)) {
+        if matches!(query, Query::Route(_) | Query::TagEntry { .. } | Query::Content(_)) {
             self.reads_for_pulls.fetch_add(1, Ordering::SeqCst);
         }
         self.with(|(rows, revision)| query::run(rows, &query, *revision))

@@ -12,7 +12,7 @@ use crate::{read, sign_outs};
 pub fn run(rows: &dyn Rows, query: &Query, revision: Revision) -> Result<QueryResponse, RowsError> {
     Ok(match query {
         Query::Configuration => QueryResponse::Configuration(read::configuration(rows, revision)?),
-        Query::Tag(key) => QueryResponse::Tag(read::tag(rows, key)?),
+        Query::Route(key) => QueryResponse::Route(read::route(rows, key)?),
         Query::TagEntry { upstream, repository, tag } => {
             QueryResponse::TagEntry(read::tag_entry(rows, *upstream, repository, tag)?)
         }

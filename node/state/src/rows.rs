@@ -40,6 +40,11 @@ pub trait Rows {
     /// The value under `key`.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError>;
 
+    /// Whether there is a value under `key`.
+    fn contains(&self, table: Table, key: &[u8]) -> Result<bool, RowsError> {
+        Ok(self.get(table, key)?.is_some())
+    }
+
     /// Returns at most `limit` rows, in key order. Their keys start with `prefix` and are greater than `after`.
     fn scan(&self, table: Table, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, RowsError>;
 }
@@ -53,16 +58,12 @@ pub trait RowsMut: Rows {
     fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), RowsError>;
 }
 
-pub(super) fn load<R: Record>(rows: &(impl Rows + ?Sized), table: Table, key: &[u8]) -> Result<Option<R>, RowsError> {
+pub(super) fn load<R: Record>(rows: &dyn Rows, table: Table, key: &[u8]) -> Result<Option<R>, RowsError> {
     rows.get(table, key)?.map(|bytes| R::decode(&bytes)).transpose().map_err(RowsError::new)
 }
 
 /// Decodes every row under `prefix`. Only for tables that stay small; large ones are scanned in pages.
-pub(super) fn load_all<R: Record>(
-    rows: &(impl Rows + ?Sized),
-    table: Table,
-    prefix: &[u8],
-) -> Result<Vec<R>, RowsError> {
+pub(super) fn load_all<R: Record>(rows: &dyn Rows, table: Table, prefix: &[u8]) -> Result<Vec<R>, RowsError> {
     rows.scan(table, prefix, None, usize::MAX)?
         .iter()
         .map(|(_, value)| R::decode(value).map_err(RowsError::new))
@@ -72,7 +73,7 @@ pub(super) fn load_all<R: Record>(
 /// Scans the rows under `prefix` whose key is greater than `after`, in pages of `size` rows. The last page is shorter,
 /// and may be empty.
 pub(super) fn pages(
-    rows: &(impl Rows + ?Sized),
+    rows: &dyn Rows,
     table: Table,
     prefix: &[u8],
     mut after: Option<Vec<u8>>,
@@ -87,11 +88,6 @@ pub(super) fn pages(
     })
 }
 
-pub(super) fn store(
-    rows: &mut (impl RowsMut + ?Sized),
-    table: Table,
-    key: &[u8],
-    record: &impl Record,
-) -> Result<(), RowsError> {
+pub(super) fn store(rows: &mut dyn RowsMut, table: Table, key: &[u8], record: &impl Record) -> Result<(), RowsError> {
     rows.put(table, key, &record.encode())
 }

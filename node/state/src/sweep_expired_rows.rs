@@ -24,7 +24,8 @@ use roadstead_proto::records::story::{STORY_KEPT, Story};
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
 
-use crate::cache::{entries, last_used, remove_entries};
+use crate::cache::tags_and_routes;
+use crate::cache::{last_used, remove_entries};
 use crate::configuration::{links, tokens};
 use crate::records::stories;
 use crate::rows::{InvalidKey, RowsError, load, store};
@@ -145,7 +146,7 @@ fn remove_routes_of_deleted_registries(context: &mut Context<'_>) -> Result<Outc
     let mut after = None;
     while let Some((key, _)) = context.rows.scan(Table::Routes, &[], after.as_deref(), 1)?.pop() {
         let registry = key.first_chunk::<8>().ok_or(InvalidKey(Table::Routes))?;
-        if !exists(context, Table::Registries, registry)? {
+        if !context.rows.contains(Table::Registries, registry)? {
             let routes = context.rows.scan(Table::Routes, registry, None, limits::REMOVAL_STEP)?;
             routes.iter().try_for_each(|(key, _)| context.rows.delete(Table::Routes, key))?;
             return Ok(Outcome::Swept { rows: routes.len() as u64, is_complete: false });
@@ -199,7 +200,7 @@ impl Sweep {
                 is_obsolete
             }
             Table::SignOuts => key.last_chunk().is_some_and(|ends_at| u64::from_be_bytes(*ends_at) < self.confirmed.0),
-            Table::EntryCounts => !exists(context, Table::Upstreams, key)?,
+            Table::EntryCounts => !context.rows.contains(Table::Upstreams, key)?,
             Table::Purges => {
                 let purge = Purge::decode(value)?;
                 let is_obsolete = is_older(purge.at, PURGE_KEPT);
@@ -219,19 +220,12 @@ impl Sweep {
             Table::MissingSignatures => {
                 let entry = parsed(table::entry_of_tag_key(key))?;
                 let subject = entry.reference.tag().and_then(Tag::subject).ok_or(InvalidKey(table))?;
-                !exists(
-                    context,
-                    Table::ContentAccess,
-                    &table::content_key(entry.upstream, &entry.repository, &subject),
-                )?
+                !read::has_entry(context.rows, &EntryRef { reference: Reference::Digest(subject), ..entry })?
             }
             Table::Routes => {
-                // A key of `Table::Routes` has the same layout as a key of `Table::Tags`, with the id of a virtual
-                // registry in place of an upstream's id. So the parser for tag keys works here too.
-                let EntryRef { upstream: registry, repository, reference } = parsed(table::entry_of_tag_key(key))?;
-                let tag = reference.tag().ok_or(InvalidKey(table))?;
-                !exists(context, Table::Registries, &id_key(registry.0))?
-                    || !entries::leads_to_tag(context, &Route::decode(value)?, &repository, tag)?
+                let registry = key.first_chunk::<8>().ok_or(InvalidKey(table))?;
+                !context.rows.contains(Table::Registries, registry)?
+                    || !tags_and_routes::leads_to_tag(context, &Route::decode(value)?)?
             }
             Table::Usage | Table::EntryUses => {
                 let at = match table {
@@ -288,7 +282,7 @@ impl Sweep {
             (false, _) => EMPTY_TAG_KEPT,
         };
         let manifest = table::content_key(entry.upstream, &entry.repository, &tag.digest);
-        if !is_invalidated && exists(context, Table::ContentAccess, &manifest)? {
+        if !is_invalidated && context.rows.contains(Table::ContentAccess, &manifest)? {
             return Ok(false);
         }
         Ok(self.confirmed.since(last_used::at(context, entry, tag.checked_at)?) > kept)
@@ -307,15 +301,7 @@ impl Sweep {
 /// Whether a tag or digest is cached, or is referenced by a cached manifest. If so, the sweep keeps its usage counts.
 /// They are removed later, when the entry or that manifest leaves the cache.
 fn is_cached_or_named(context: &Context<'_>, entry: &EntryRef) -> Result<bool, RowsError> {
-    match &entry.reference {
-        Reference::Tag(tag) => exists(context, Table::Tags, &table::tag_key(entry.upstream, &entry.repository, tag)),
-        Reference::Digest(digest) => {
-            let key = table::content_key(entry.upstream, &entry.repository, digest);
-            Ok(exists(context, Table::ContentAccess, &key)? || exists(context, Table::Descriptors, &key)?)
-        }
-    }
-}
-
-fn exists(context: &Context<'_>, table: Table, key: &[u8]) -> Result<bool, RowsError> {
-    Ok(context.rows.get(table, key)?.is_some())
+    let is_cached = read::has_entry(context.rows, entry)?;
+    let Some(digest) = entry.reference.digest().filter(|_| !is_cached) else { return Ok(is_cached) };
+    context.rows.contains(Table::Descriptors, &table::content_key(entry.upstream, &entry.repository, digest))
 }

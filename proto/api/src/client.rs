@@ -83,14 +83,13 @@ impl<R> Page<R> {
 
 impl<T: Transport> Client<T> {
     pub async fn call<R: DeserializeOwned>(&self, request: Request<R>) -> Result<R, T::Error> {
-        let (headers, body) = self.fetch(request.read_as()).await?;
-        Ok(decode(&headers, &body)?)
+        Ok(self.fetch(request).await?.0)
     }
 
     /// Reads the one page of a list that the request selects.
     pub async fn page<R: DeserializeOwned>(&self, request: Request<Vec<R>>) -> Result<Page<R>, T::Error> {
-        let (headers, body) = self.fetch(request.read_as()).await?;
-        Ok(Page { entries: decode(&headers, &body)?, headers })
+        let (entries, headers) = self.fetch(request).await?;
+        Ok(Page { entries, headers })
     }
 
     /// Reads the first `most` entries of a list, page by page if it has pages.
@@ -134,10 +133,10 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    async fn fetch(&self, request: Request<()>) -> Result<(HeaderMap, Vec<u8>), T::Error> {
-        let (head, body) = self.send(request).await?.into_parts();
+    async fn fetch<R: DeserializeOwned>(&self, request: Request<R>) -> Result<(R, HeaderMap), T::Error> {
+        let (head, body) = self.send(request.read_as()).await?.into_parts();
         let body = if head.status == StatusCode::NO_CONTENT { b"null".into() } else { read::<T>(body).await? };
-        Ok((head.headers, body))
+        Ok((serde_json::from_slice(&body).map_err(|error| unexpected(&head.headers, &error))?, head.headers))
     }
 }
 
@@ -196,10 +195,6 @@ fn encode(operation: &Operation, arguments: &Arguments) -> Result<http::Request<
     *request.method_mut() = operation.method.clone();
     *request.uri_mut() = target.parse().map_err(|_| ResponseError::UrlTooLong)?;
     Ok(request)
-}
-
-fn decode<R: DeserializeOwned>(headers: &HeaderMap, body: &[u8]) -> Result<R, ResponseError> {
-    serde_json::from_slice(body).map_err(|error| unexpected(headers, &error))
 }
 
 fn unexpected(headers: &HeaderMap, error: &serde_json::Error) -> ResponseError {

@@ -6,7 +6,7 @@
 
 use roadstead_proto::text::{self, account, list, sentence, short_id};
 
-use crate::{Cause, Effect, ExplainedUpstream, Explanation, Freshness, StoredImage, Time, Verdict};
+use crate::{Cause, ExplainedUpstream, Explanation, Freshness, StoredImage, Time, Verdict};
 
 /// The images whose blobs are all in the cache. Attestation manifests, which have the platform `unknown/unknown`, are
 /// left out.
@@ -64,11 +64,11 @@ pub fn headline(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
     }
     let by_rules = &explained.by_rules;
     if by_rules.replaces.is_some() {
-        let replacement = format!("{}:{}", explained.repository, explained.reference);
+        let replacement = format!("{}:{}", explained.name, explained.reference);
         let (answer, detail) = availability(explained, time);
         return (format!("is replaced by {replacement}."), format!("That image {answer} {detail}"));
     }
-    if let Some(pin) = by_rules.selected_by.as_ref().map(|one| &one.rule).filter(|rule| rule.effect == Effect::Pin) {
+    if let Some(pin) = explained.pin() {
         let digest = short_id(pin.digest.as_deref().unwrap_or_default());
         return (format!("is pinned to {digest}."), pin.reason.as_deref().map(sentence).unwrap_or_default());
     }
@@ -164,7 +164,8 @@ mod tests {
 
     fn explained(changes: &Value, of_upstream: &Value) -> Explanation {
         let mut explained = json!({
-            "registry_id": 1, "image": "a:1", "repository": "a", "reference": "1", "freshness": "absent",
+            "registry_id": 1, "image": "a:1", "repository": "a", "name": "docker.io/library/a", "reference": "1",
+            "freshness": "absent",
             "asked_first": 1, "stored": false, "needs_token": true, "stored_elsewhere": false, "stored_images": [], "steps": [],
             "upstreams": [{
                 "id": 1, "name": "hub", "url": "", "position": 1, "verdict": "allowed", "cached": false, "not_here": false,

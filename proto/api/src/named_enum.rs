@@ -32,6 +32,14 @@ macro_rules! names {
             }
         }
 
+        impl std::str::FromStr for $name {
+            type Err = ();
+
+            fn from_str(text: &str) -> Result<Self, ()> {
+                Self::ALL.iter().copied().find(|value| value.name() == text).ok_or(())
+            }
+        }
+
         names!(@domain $name [$($domain)?] $($value)+);
     };
     (@domain $name:ident [] $($value:ident)+) => {};

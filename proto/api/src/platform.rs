@@ -29,15 +29,12 @@ impl FromStr for Platform {
 
     fn from_str(text: &str) -> Result<Self, PlatformError> {
         let is_valid = |part: &&str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric());
-        let parts: Vec<&str> = text.split('/').filter(is_valid).collect();
-        let (os, architecture, variant) = match parts[..] {
-            [os, architecture] => (os, architecture, None),
-            [os, architecture, variant] => (os, architecture, Some(variant.to_owned())),
-            _ => return Err(PlatformError),
-        };
-        let is_whole = text.split('/').count() == parts.len();
-        let platform = Self { os: os.to_owned(), architecture: architecture.to_owned(), variant };
-        if is_whole { Ok(platform) } else { Err(PlatformError) }
+        let parts: Vec<&str> = text.split('/').collect();
+        if !(2..=3).contains(&parts.len()) || !parts.iter().all(is_valid) {
+            return Err(PlatformError);
+        }
+        let variant = parts.get(2).copied().map(str::to_owned);
+        Ok(Self { os: parts[0].to_owned(), architecture: parts[1].to_owned(), variant })
     }
 }
 

@@ -72,10 +72,7 @@ pub fn conform(schema: &Value, value: Value, unknown: UnknownKeys) -> Result<Val
         }
         return Err(error);
     }
-    let has_type = |name: &str| match &schema["type"] {
-        Value::Array(types) => types.iter().any(|one| one == name),
-        one => one == name,
-    };
+    let has_type = |name| has_type(schema, name);
     let conformed = match value {
         Value::Null => has_type("null").then_some(Value::Null),
         value if has_type("object") => return object(schema, value, unknown),
@@ -87,6 +84,12 @@ pub fn conform(schema: &Value, value: Value, unknown: UnknownKeys) -> Result<Val
         _ => None,
     };
     conformed.ok_or(SchemaError::Invalid)
+}
+
+/// Whether the `type` of a schema is `name`, or a list that contains it.
+pub fn has_type(schema: &Value, name: &str) -> bool {
+    let types = &schema["type"];
+    types == name || types.as_array().is_some_and(|types| types.iter().any(|one| one == name))
 }
 
 /// Parses a list or an object that a form contains as JSON text.

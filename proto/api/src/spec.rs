@@ -12,15 +12,16 @@ use roadstead_proto::text::{Description, DisplayName, is_deceptive};
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::{
-    ClaimRuleSpec, CleanupPolicySpec, GitLabSpec, GroupSpec, IdentityProviderSpec, RegistrySpec, TokenSpec,
+    ClaimRuleSpec, CleanupPolicySpec, GitLabSpec, GroupSpec, IdentityProviderSpec, RegistrySpec, RulesSpec, TokenSpec,
     UpstreamSpec, WarmUpSpec,
 };
 
 pub static UPSTREAM: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<UpstreamSpec>);
 pub static REGISTRY: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<RegistrySpec>);
+pub static RULES: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<RulesSpec>);
 pub static TOKEN: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<TokenSpec>);
 pub static CLEANUP_POLICY: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<CleanupPolicySpec>);
 pub static WARM_UP: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<WarmUpSpec>);
@@ -35,6 +36,11 @@ pub static GITLAB: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<GitLabSpec>)
 pub fn upstream_settings() -> impl Iterator<Item = &'static Field> {
     let others = ["name", "url", "username", "password", "cache_validity_hours"];
     UPSTREAM.iter().filter(move |field| !others.contains(&field.name.as_str()))
+}
+
+/// The [`upstream_settings`] that fit a command-line flag or a form field, which are all except the rules.
+pub fn plain_upstream_settings() -> impl Iterator<Item = &'static Field> {
+    upstream_settings().filter(|field| !matches!(field.kind, FieldKind::Objects(_)))
 }
 
 /// The settings of a resource.
@@ -185,10 +191,7 @@ fn alternatives(schema: &Value) -> impl Iterator<Item = &Value> {
 }
 
 fn has_type(schema: &Value, name: &str) -> bool {
-    let types = &schema["type"];
-    types == name
-        || types.as_array().is_some_and(|types| types.contains(&json!(name)))
-        || alternatives(schema).any(|alternative| has_type(alternative, name))
+    crate::schema::has_type(schema, name) || alternatives(schema).any(|alternative| has_type(alternative, name))
 }
 
 fn enum_names(schema: &Value) -> Vec<String> {
@@ -198,6 +201,8 @@ fn enum_names(schema: &Value) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::FullUpstream;
 
@@ -238,8 +243,18 @@ mod tests {
 
     #[test]
     fn every_field_has_a_description_and_a_valid_default() {
-        let specs =
-            [&UPSTREAM, &REGISTRY, &TOKEN, &CLEANUP_POLICY, &WARM_UP, &GROUP, &IDENTITY_PROVIDER, &CLAIM_RULE, &GITLAB];
+        let specs = [
+            &UPSTREAM,
+            &REGISTRY,
+            &RULES,
+            &TOKEN,
+            &CLEANUP_POLICY,
+            &WARM_UP,
+            &GROUP,
+            &IDENTITY_PROVIDER,
+            &CLAIM_RULE,
+            &GITLAB,
+        ];
         for field in specs.into_iter().flat_map(|all| all.iter()) {
             assert!(!field.description.is_empty(), "{}", field.name);
             assert!(field.is_required || field.stored(&field.default).as_ref() == Ok(&field.default), "{}", field.name);

@@ -80,10 +80,6 @@ struct Channels {
 }
 
 impl Channels {
-    fn new(identity: Option<&Identity>) -> Arc<Mutex<Self>> {
-        Arc::new(Mutex::new(Self { open: HashMap::new(), identity: identity.map(Identity::changes) }))
-    }
-
     /// Drops all channels if the certificates were replaced, so that new calls connect with the new certificates. The
     /// old connections close once their running calls finish.
     fn renew(&mut self) {
@@ -105,12 +101,13 @@ impl std::fmt::Debug for Dialer {
 impl Dialer {
     /// Connects with mutual TLS if there is an `identity`, otherwise in plain text.
     pub fn new(identity: Option<Identity>) -> Self {
-        Self { channels: Channels::new(identity.as_ref()), identity, connect: Arc::new(Tcp::default()) }
+        let channels = Channels { open: HashMap::new(), identity: identity.as_ref().map(Identity::changes) };
+        Self { identity, connect: Arc::new(Tcp::default()), channels: Arc::new(Mutex::new(channels)) }
     }
 
     /// Creates a dialer without TLS that opens its connections with the transport `connect`.
     pub fn through(connect: Arc<dyn Connect>) -> Self {
-        Self { identity: None, connect, channels: Channels::new(None) }
+        Self::new(None).with_connect(connect)
     }
 
     /// Replaces the transport by `connect`.

@@ -3,6 +3,8 @@
 //! A status without that header comes from the transport. [`was_sent`] returns whether such a call may have been
 //! executed.
 
+use std::error::Error;
+
 use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
@@ -68,28 +70,17 @@ pub fn from_status(status: &Status) -> MetaError {
 /// The message of a status, followed by the messages of its source errors. A transport error is not specific enough
 /// without them.
 fn message_with_causes(status: &Status) -> String {
-    let mut text = status.message().to_owned();
-    let mut cause = std::error::Error::source(status);
-    while let Some(error) = cause {
-        let message = error.to_string();
-        if !text.contains(&message) {
-            text = format!("{text}: {message}");
-        }
-        cause = error.source();
-    }
-    text
+    let append = |text: String, cause: String| if text.contains(&cause) { text } else { format!("{text}: {cause}") };
+    causes(status).map(ToString::to_string).fold(status.message().to_owned(), append)
+}
+
+fn causes(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    std::iter::successors(status.source(), |&error| error.source())
 }
 
 /// Whether a failed call may have reached the server. It has not if no connection was established.
 pub fn was_sent(status: &Status) -> bool {
-    let mut cause = std::error::Error::source(status);
-    while let Some(error) = cause {
-        if error.is::<tonic::ConnectError>() {
-            return false;
-        }
-        cause = error.source();
-    }
-    true
+    !causes(status).any(|cause| cause.is::<tonic::ConnectError>())
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@
 //! and [`ContentView`](crate::metadata::query::ContentView) reads them.
 
 use std::fmt;
-use std::time::Duration;
 
 use crate::cache::recheck_interval::Absence;
 use crate::configuration::registry::{GroupId, RegistryId, UpstreamId};
@@ -195,28 +194,16 @@ impl TagEntry {
     pub fn is_missing(&self) -> bool {
         self.gone_since.is_some() && self.created_at == Timestamp(0)
     }
-
-    /// Whether the cached tag may be served at `now`. The tag is fresh for `validity` after its last check, or for ever
-    /// if `validity` is zero. It is then stale for `stale_if_error`, and expired after that. A tag whose `checked_at`
-    /// lies in the future is stale, because its age is unknown.
-    pub fn freshness(&self, now: Timestamp, validity: Duration, stale_if_error: Duration) -> Freshness {
-        let age = now.age_of(self.checked_at);
-        if validity.is_zero() || age.is_some_and(|age| age < validity) {
-            Freshness::Fresh
-        } else if age.is_none_or(|age| age < validity.saturating_add(stale_if_error)) {
-            Freshness::Stale
-        } else {
-            Freshness::Expired
-        }
-    }
 }
 
 /// Records which upstream serves a tag for a virtual registry. A gateway finds that upstream by asking the registry's
 /// upstreams in order of priority.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
-    /// The upstream that has the tag.
-    pub upstream: UpstreamId,
+    /// The cached tag that the name gets. It has another repository if it is an official image or a replacement.
+    pub served: EntryRef,
+    /// The cached tag that the name got before `served`. The state machine sets this field.
+    pub previous: Option<EntryRef>,
     /// The upstreams with a higher priority, which did not have the tag, in order.
     pub not_here: Vec<Absence>,
     /// The version of the registry's upstream configuration ([`crate::configuration::registry::Registry::routing`])
@@ -271,6 +258,8 @@ pub struct Usage {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

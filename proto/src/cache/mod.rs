@@ -4,3 +4,4 @@ pub mod entry;
 pub mod lease;
 pub mod object;
 pub mod recheck_interval;
+mod tag_freshness;

@@ -53,12 +53,8 @@ impl Cadence {
     /// # Errors
     /// If it is not 1, 7, 14, 30 or 90.
     pub fn new(days: u64) -> Result<Self, CleanupError> {
-        match days {
-            1 => Ok(Self(1)),
-            7 => Ok(Self(7)),
-            14 => Ok(Self(14)),
-            30 => Ok(Self(30)),
-            90 => Ok(Self(90)),
+        match u16::try_from(days) {
+            Ok(days @ (1 | 7 | 14 | 30 | 90)) => Ok(Self(days)),
             _ => Err(CleanupError::Cadence),
         }
     }

@@ -1,13 +1,12 @@
 //! Sign-in without a Roadstead token: CI jobs and workloads, identified by the claims of their identity provider.
 
-use std::fmt;
 use std::str::FromStr;
 
 use url::Url;
 
+use super::gitlab_project_rules::ProjectRules;
 use super::registry::{ClaimRuleId, GroupId, IdentityProviderId};
 use super::token::Role;
-use crate::configuration::gitlab_project_rules::ProjectRules;
 use crate::epoch::Revision;
 use crate::image::pattern::{Pattern, Specificity};
 use crate::limits;
@@ -57,17 +56,8 @@ impl FromStr for WebUrl {
     }
 }
 
-impl fmt::Display for WebUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl fmt::Debug for WebUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
-    }
-}
+display_as_str!(WebUrl);
+debug_as_str!(WebUrl);
 
 /// The kind of provider, which determines the claims it is known to send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

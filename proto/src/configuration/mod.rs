@@ -15,8 +15,7 @@ pub mod upstream;
 
 use self::cleanup_policy::CleanupPolicy;
 use self::identity_provider::{ClaimRule, GitLabInstance, IdentityProvider};
-use self::registry::PrefixClaim;
-use self::registry::{Group, Link, Registry, RegistryId, UpstreamId};
+use self::registry::{Group, Link, PrefixClaim, Registry, RegistryId, UpstreamId};
 use self::token::{ADMIN_TOKEN_NAME, SigningKey, Token};
 use self::upstream::Upstream;
 use crate::epoch::Revision;

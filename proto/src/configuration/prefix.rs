@@ -5,7 +5,6 @@
 //! derived prefixes therefore avoid all names that could be Docker Hub accounts.
 
 use std::borrow::Borrow;
-use std::fmt;
 use std::str::FromStr;
 
 use crate::image::name::RepositoryName;
@@ -82,11 +81,7 @@ impl Borrow<str> for Prefix {
     }
 }
 
-impl fmt::Display for Prefix {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
+display_as_str!(Prefix);
 
 #[cfg(test)]
 mod tests {

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::prefix::{BY_NUMBER, Prefix};
-use super::rule::RegistryRules;
+use super::rule::GroupRules;
 use crate::epoch::Revision;
 use crate::limits;
 pub use crate::pb::meta::v1::{WarmUp, WarmUpRun};
@@ -99,11 +99,7 @@ impl FromStr for RegionId {
     }
 }
 
-impl fmt::Display for RegionId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
+display_as_str!(RegionId);
 
 /// A reference to a group, by id or by path. A text of digits is an id.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -162,6 +158,8 @@ pub struct Group {
     pub id: GroupId,
     /// The path of the group, such as `default` or `platform/ci`.
     pub path: String,
+    /// The rules and pins, which hold in all registries of the group.
+    pub rules: GroupRules,
     /// When the group was created.
     pub created_at: Timestamp,
 }
@@ -187,7 +185,6 @@ pub struct Registry {
     pub anonymous_pull: bool,
     /// Images that are downloaded regularly, before a client pulls them.
     pub warm_up: Option<WarmUp>,
-    pub rules: RegistryRules,
     /// The revision (raft log index) at which the registry's upstreams, their order or their rules last changed. A
     /// change invalidates the cached records of which upstream serves each tag.
     pub routing: Revision,
@@ -230,7 +227,6 @@ impl Registry {
             official_images: false,
             anonymous_pull: false,
             warm_up: None,
-            rules: RegistryRules::default(),
             routing,
             created_at: now,
             updated_at: now,

@@ -142,7 +142,6 @@ impl fmt::Debug for Digest {
 pub struct Verifier {
     expected: Digest,
     state: digest::Context,
-    len: u64,
 }
 
 /// The digest of the content is not the expected one.
@@ -157,35 +156,18 @@ pub struct DigestMismatch {
 impl Verifier {
     /// A verifier for a body that should have the digest `expected`.
     pub fn new(expected: Digest) -> Self {
-        Self { expected, state: digest::Context::new(expected.algorithm().implementation()), len: 0 }
+        Self { expected, state: digest::Context::new(expected.algorithm().implementation()) }
     }
 
     /// Adds the next bytes of the body.
     pub fn update(&mut self, bytes: &[u8]) {
-        self.len += bytes.len() as u64;
         self.state.update(bytes);
-    }
-
-    /// Number of bytes hashed so far.
-    pub fn len(&self) -> u64 {
-        self.len
-    }
-
-    /// Whether no byte was hashed yet.
-    pub fn is_empty(&self) -> bool {
-        self.len == 0
     }
 
     /// Compares the digest of all bytes with the expected one.
     pub fn finish(self) -> Result<(), Box<DigestMismatch>> {
         let actual = Digest::hashed(self.expected.algorithm(), &self.state.finish());
         if actual == self.expected { Ok(()) } else { Err(Box::new(DigestMismatch { expected: self.expected, actual })) }
-    }
-}
-
-impl fmt::Debug for Verifier {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Verifier").field("expected", &self.expected).field("len", &self.len).finish()
     }
 }
 

@@ -1,6 +1,5 @@
 //! Media types, stored byte for byte and not interpreted.
 
-use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -63,17 +62,8 @@ impl FromStr for MediaType {
     }
 }
 
-impl fmt::Display for MediaType {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl fmt::Debug for MediaType {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
-    }
-}
+display_as_str!(MediaType);
+debug_as_str!(MediaType);
 
 #[cfg(test)]
 mod tests {

@@ -190,29 +190,11 @@ impl FromStr for Reference {
     }
 }
 
-impl fmt::Display for RepositoryName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
+display_as_str!(RepositoryName);
+debug_as_str!(RepositoryName);
 
-impl fmt::Debug for RepositoryName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
-    }
-}
-
-impl fmt::Display for Tag {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl fmt::Debug for Tag {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
-    }
-}
+display_as_str!(Tag);
+debug_as_str!(Tag);
 
 impl fmt::Display for Reference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -221,6 +203,16 @@ impl fmt::Display for Reference {
             Self::Digest(digest) => fmt::Display::fmt(digest, f),
         }
     }
+}
+
+/// Splits `quay.io:443/app:1` into `quay.io:443/app` and `1`. The name may contain wildcards.
+pub fn split_tag(image: &str) -> (&str, Option<&str>) {
+    image.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or((image, None), |(name, tag)| (name, Some(tag)))
+}
+
+/// Splits `quay.io/team/app` into `quay.io` and `team/app`. `None` if the name has no host. It may contain wildcards.
+pub fn split_host(name: &str) -> Option<(&str, &str)> {
+    name.split_once('/').filter(|(host, _)| host.contains(['.', ':']) || *host == "localhost")
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! The name of a registry, as in image references and in the parameter `ns` of mirror requests.
 
-use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -8,16 +7,20 @@ use url::Url;
 
 use crate::limits;
 
+/// The host of Docker Hub in full names.
+pub const HUB: &str = "docker.io";
 /// Names of Docker Hub in image references and in the configuration of container engines.
-const DOCKER_HUB: [&str; 3] = ["docker.io", "index.docker.io", "registry-1.docker.io"];
+const DOCKER_HUB: [&str; 3] = [HUB, "index.docker.io", "registry-1.docker.io"];
 /// Well-known public registries besides Docker Hub.
-const PUBLIC: [&str; 14] = [
+const PUBLIC: [&str; 16] = [
     "cgr.dev",
     "dhi.io",
     "docker.elastic.co",
+    "gcr.io",
     "ghcr.io",
     "lscr.io",
     "mcr.microsoft.com",
+    "mirror.gcr.io",
     "nvcr.io",
     "public.ecr.aws",
     "quay.io",
@@ -40,7 +43,7 @@ pub struct NamespaceError;
 impl Namespace {
     /// `docker.io`.
     pub fn docker_hub() -> Self {
-        Self(DOCKER_HUB[0].into())
+        Self(HUB.into())
     }
 
     /// Parses a text that container engines take for a host at the start of an image name: it has a dot or a port, or
@@ -68,6 +71,10 @@ impl Namespace {
 
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+
+    pub fn without_port(&self) -> &str {
+        self.0.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')).map_or(&self.0, |(host, _)| host)
     }
 
     /// Whether this is a name of Docker Hub.
@@ -101,11 +108,7 @@ impl FromStr for Namespace {
     }
 }
 
-impl fmt::Display for Namespace {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
+display_as_str!(Namespace);
 
 #[cfg(test)]
 mod tests {

@@ -3,7 +3,6 @@
 
 use std::cell::OnceCell;
 use std::cmp::Reverse;
-use std::fmt;
 use std::iter::Sum;
 use std::str::FromStr;
 
@@ -249,17 +248,8 @@ impl FromStr for Pattern {
     }
 }
 
-impl fmt::Display for Pattern {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl fmt::Debug for Pattern {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.text, f)
-    }
-}
+display_as_str!(Pattern);
+debug_as_str!(Pattern);
 
 #[cfg(test)]
 mod tests {

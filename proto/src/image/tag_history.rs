@@ -36,8 +36,8 @@ pub struct DigestTags {
 /// A tag that has pointed to a manifest, either directly or through an image index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DigestTag {
-    /// The tag. `None` if the manifest belongs to an image index that has never had a tag. In that case,
-    /// `first_seen_at` is when the index was first downloaded.
+    /// The tag. `None` for a signature tag, and if the manifest belongs to an image index that has never had a tag.
+    /// For such an index, `first_seen_at` is when it was first downloaded.
     pub tag: Option<Tag>,
     pub digest: Digest,
     pub first_seen_at: Timestamp,

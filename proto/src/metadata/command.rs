@@ -12,7 +12,7 @@ use crate::configuration::registry::{
     ClaimRuleId, GroupId, GroupPath, GroupRef, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId,
     UpstreamId, WarmUp,
 };
-use crate::configuration::rule::RegistryRules;
+use crate::configuration::rule::GroupRules;
 use crate::configuration::secret::SealedSecret;
 use crate::configuration::token::{Role, TokenHash, TokenUse};
 use crate::configuration::upstream::{CredentialId, UpstreamSettings};
@@ -50,6 +50,16 @@ pub enum Command {
     /// Removes a group (a tenant) and its cleanup policy. Refused for the initial group, and while the group still has
     /// registries, upstreams, tokens or rules for CI jobs.
     DeleteGroup(GroupId),
+    /// Replaces the rules of a group, and changes some of its pins.
+    ChangeRules {
+        group: GroupId,
+        /// All rules, and the new or changed pins.
+        rules: GroupRules,
+        /// The pins to delete.
+        unpinned: GroupRules,
+        /// The change is refused unless these are the current rules, without the pins (compare-and-swap).
+        if_rules: GroupRules,
+    },
     /// Frees the name prefix that a registry used to have, so that other groups can use it. A prefix is the first
     /// segment of an image name, and selects a virtual registry.
     ReleasePrefix(Prefix),
@@ -333,9 +343,6 @@ pub struct UpdateRegistry {
     /// If the value has `last_run` set, only that result of a run is stored. The result is ignored if the list has been
     /// edited in the meantime.
     pub warm_up: Option<Option<WarmUp>>,
-    pub rules: Option<RegistryRules>,
-    /// If set, the change is refused unless the registry's current rules equal these (compare-and-swap).
-    pub if_rules: Option<RegistryRules>,
 }
 
 impl UpdateRegistry {
@@ -349,8 +356,6 @@ impl UpdateRegistry {
             prefix: None,
             official_images: None,
             warm_up: None,
-            rules: None,
-            if_rules: None,
         }
     }
 }

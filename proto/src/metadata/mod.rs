@@ -27,7 +27,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 
-use crate::cache::entry::{CachedEntry, EntryRef, ObjectKey, TagEntry, TagKey, Usage};
+use crate::cache::entry::{CachedEntry, EntryRef, ObjectKey, Route, TagEntry, TagKey, Usage};
 use crate::cache::lease::{AcquireRequest, Acquired, Completion, LeaseKey, SessionId};
 use crate::cache::object::{ObjectsPage, ObjectsQuery, StorageQuery, StorageView};
 use crate::configuration::Configuration;
@@ -39,9 +39,8 @@ use crate::metadata::command::Command;
 use crate::metadata::fleet::{Fleet, Registration, Report};
 pub use crate::metadata::outcome::WatchEvent;
 use crate::metadata::outcome::{CompletionResult, Outcome};
-use crate::metadata::query::DigestTagsQuery;
 use crate::metadata::query::{
-    Consistency, ContentQuery, ContentView, EntryCounts, EntryPage, EntryQuery, Query, QueryResponse, TagView,
+    Consistency, ContentQuery, ContentView, DigestTagsQuery, EntryCounts, EntryPage, EntryQuery, Query, QueryResponse,
     TokenView,
 };
 use crate::records::statistics::{StatisticsPage, StatisticsQuery};
@@ -89,9 +88,10 @@ pub trait MetaStore: Send + Sync + 'static {
         expect!(QueryResponse::Configuration, self.read(Query::Configuration, consistency).await?)
     }
 
-    /// Which upstream last served a tag in a virtual registry, and that upstream's cache entry for the tag.
-    async fn tag(&self, key: &TagKey, consistency: Consistency) -> Result<TagView, MetaError> {
-        expect!(QueryResponse::Tag, self.read(Query::Tag(key.clone()), consistency).await?)
+    /// Which upstream last served a tag in a virtual registry. The route is out of date unless its `routing` is that of
+    /// the registry.
+    async fn route(&self, key: &TagKey, consistency: Consistency) -> Result<Option<Route>, MetaError> {
+        expect!(QueryResponse::Route, self.read(Query::Route(key.clone()), consistency).await?)
     }
 
     /// Returns the last cache entry that was recorded for a tag of one upstream.
@@ -272,8 +272,5 @@ pub async fn complete(
     store: &(impl MetaStore + ?Sized),
     completion: Completion,
 ) -> Result<CompletionResult, MetaError> {
-    match store.propose(Command::Complete(completion)).await? {
-        Outcome::Completed(recorded) => Ok(recorded),
-        other => Err(unexpected(&other)),
-    }
+    expect!(Outcome::Completed, store.propose(Command::Complete(completion)).await?)
 }

@@ -21,7 +21,8 @@ use crate::time::Timestamp;
 pub struct DigestTagsQuery {
     pub upstreams: Vec<UpstreamId>,
     pub repository: RepositoryName,
-    pub digest: Digest,
+    /// `None` selects all digests of the repository's newest tags.
+    pub digest: Option<Digest>,
 }
 
 /// How up to date a read must be.
@@ -37,8 +38,7 @@ pub enum Consistency {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Query {
     Configuration,
-    /// A tag of a virtual registry.
-    Tag(TagKey),
+    Route(TagKey),
     TagEntry {
         upstream: UpstreamId,
         repository: RepositoryName,
@@ -86,7 +86,7 @@ pub enum Query {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QueryResponse {
     Configuration(Configuration),
-    Tag(TagView),
+    Route(Option<Route>),
     /// The last cache entry that was recorded for the tag. It is returned even if the upstream's cache was cleared
     /// since, as proof that the upstream once had the tag.
     TagEntry(Option<TagEntry>),
@@ -113,18 +113,12 @@ pub enum QueryResponse {
 impl Query {
     /// Whether the query may read many rows.
     pub fn scans(&self) -> bool {
-        matches!(self, Self::Entries(_) | Self::EntryCounts | Self::Objects(_) | Self::Stories(_) | Self::Statistics(_))
+        matches!(self, Self::DigestTags(query) if query.digest.is_none())
+            || matches!(
+                self,
+                Self::Entries(_) | Self::EntryCounts | Self::Objects(_) | Self::Stories(_) | Self::Statistics(_)
+            )
     }
-}
-
-/// What is stored about a tag of a virtual registry: which upstream serves it, and that upstream's entry.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct TagView {
-    /// Which upstream served the tag last. The value is out of date if the virtual registry's upstreams or rules have
-    /// changed since. The caller must check that its `routing` revision equals that of the registry.
-    pub route: Option<Route>,
-    /// The cache entry for the tag at the upstream that `route` names. `None` if it was invalidated.
-    pub entry: Option<TagEntry>,
 }
 
 /// A query for one digest, for one or more upstreams of a registry.

@@ -217,26 +217,7 @@ impl Refusal {
             Self::InvalidPosition => Some("position"),
             Self::TooManyUpstreams(_) => Some("registry"),
             Self::TooManyClaimRules(_) => Some("provider"),
-            Self::NoUpstream(_)
-            | Self::NoGroup(_)
-            | Self::NoGroupPath
-            | Self::NoRegistry(_)
-            | Self::NoLink(_)
-            | Self::NoToken(_)
-            | Self::NoSigningKey(_)
-            | Self::NoCleanupPolicy(_)
-            | Self::NoIdentityProvider(_)
-            | Self::NoClaimRule(_)
-            | Self::TooManyIdentityProviders(_)
-            | Self::ConfigurationFull(_)
-            | Self::FormerAdminToken
-            | Self::OtherGroup(_)
-            | Self::OpenElsewhere(_)
-            | Self::Changed
-            | Self::NoSession
-            | Self::LeaseLost
-            | Self::EpochChanged
-            | Self::NotFetched => None,
+            _ => None,
         }
     }
 }

@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use tokio::sync::{broadcast, mpsc};
 
 use super::error::MetaError;
+use super::outcome::{Change, WatchEvent};
 use crate::epoch::Revision;
-use crate::metadata::outcome::{Change, WatchEvent};
 
 /// Publishes the changes that the metadata's state machine has applied to all watchers.
 #[derive(Debug)]

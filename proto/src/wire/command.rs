@@ -18,6 +18,7 @@ variant_by_variant! {
             Bootstrap { group_path, registry_name, upstreams },
         [Command::CreateGroup(path)] = CreateGroup { path },
         [Command::DeleteGroup(id)] = DeleteGroup { id },
+        [Command::ChangeRules { group, rules, unpinned, if_rules }] = ChangeRules { group, rules, unpinned, if_rules },
         [Command::ReleasePrefix(prefix)] = ReleasePrefix { prefix },
         [Command::DeleteRegistry(id)] = DeleteRegistry { id },
         [Command::PurgeRegistry(id)] = PurgeRegistry { id },

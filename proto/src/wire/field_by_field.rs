@@ -21,8 +21,9 @@ use crate::image::tag_history::{DigestTag, DigestTags, SeenDigest};
 use crate::metadata::command::{CreateRegistry, CreateToken, UpdateRegistry};
 use crate::metadata::fleet::{Fleet, Report};
 use crate::metadata::outcome::Change;
-use crate::metadata::query::DigestTagsQuery;
-use crate::metadata::query::{ContentQuery, ContentView, EntryPage, EntryQuery, TagView, TokenView, UpstreamContent};
+use crate::metadata::query::{
+    ContentQuery, ContentView, DigestTagsQuery, EntryPage, EntryQuery, TokenView, UpstreamContent,
+};
 use crate::metadata::row::{Counters, EntryCount, EntryUse, Indexed, LastUse, Lease, Purge, Session, SweepProgress};
 use crate::pb::meta::v1 as pb;
 use crate::records::story::Story;
@@ -75,14 +76,14 @@ field_by_field! {
         claim_rules, gitlab, prefixes
     }
     ConfigurationQuota { per_group, total }
-    Group { id, path, created_at }
+    Group { id, path, created_at, rules }
     Registry {
         id, group, name, description, anonymous_pull, routing, created_at, updated_at, warm_up, prefix, chosen_prefix,
-        official_images, rules
+        official_images
     }
     CreateRegistry { group, create_group, name, description, at_most }
-    UpdateRegistry { id, name, description, anonymous_pull, prefix, official_images, warm_up, rules, if_rules }
-    Rule { effect, image, tag, instead, reason, teams, from, until, digest, delay in seconds, strict }
+    UpdateRegistry { id, name, description, anonymous_pull, prefix, official_images, warm_up }
+    Rule { effect, image, tag, instead, reason, teams, registry, from, until, digest, delay in seconds, strict }
     PrefixClaim { prefix, group_path, registry, since }
     Link { id, registry, upstream, position }
     Upstream { id, group, settings, epoch, created_at, updated_at }
@@ -107,7 +108,7 @@ field_by_field! {
     CachedEntry { entry, kind, digest, checked_at, created_at, updated_at, upstream_etag, content, usage }
     EntryUse { at, groups }
     EntryCount { epoch, entries, descriptors, other_groups }
-    Route { upstream, not_here, routing }
+    Route { served, not_here, routing, previous }
     Absence { upstream, asked_at, times }
     ContentAccess { size, media_type, kind, created_at, create_revision, upstream_epoch }
     TagEntry { digest, checked_at, created_at, updated_at, upstream_etag, gone_since, upstream_epoch, history }
@@ -120,7 +121,6 @@ field_by_field! {
     Touch { entry, group, downloads, downloaded_at }
     Purge { epoch, at }
     Indexed { kind, descriptors, other_group }
-    TagView { route, entry }
     ContentQuery { upstreams, repository, digest, region }
     ContentView { revision, location, upstreams, elsewhere }
     UpstreamContent { upstream, access, descriptor, may_share }

@@ -20,9 +20,7 @@ use crate::configuration::registry::{
     ClaimRuleId, GroupId, GroupPath, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId,
     UpstreamId, WarmUp,
 };
-use crate::configuration::rule::{
-    Effect, ImagePattern, Note, OwnedImages, RegistryRules, Rules, TagPattern, TeamPattern,
-};
+use crate::configuration::rule::{Effect, GroupRules, ImagePattern, Note, OwnedImages, Rules, TagPattern, TeamPattern};
 use crate::configuration::secret::SealedSecret;
 use crate::configuration::token::{Role, Token, TokenHash};
 use crate::configuration::upstream::{
@@ -106,7 +104,7 @@ wire_fields! {
     Claims => Vec<pb::Claim>: |claims| list(claims.as_slice()), |claims| Self::new(valid(claims)?).ok();
     ProjectRules => Vec<pb::ProjectRule>: |rules| list(rules.as_slice()), |rules| Self::new(valid(rules)?).ok();
     Rules => Vec<pb::Rule>: |rules| list(rules.as_slice()), |rules| Self::new(valid(rules)?).ok();
-    RegistryRules => Vec<pb::Rule>: |rules| rules.to_vec().to_wire(), |rules| Self::new(valid(rules)?).ok();
+    GroupRules => Vec<pb::Rule>: |rules| rules.to_vec().to_wire(), |rules| Self::new(valid(rules)?).ok();
     OwnedImages => Vec<String>: |images| list(images.patterns()), |texts| Self::parse(&texts).ok();
     CounterpartExceptions => Vec<String>: Self::texts, |texts| Self::parse(&texts).ok();
     TagHistory => Vec<pb::SeenDigest>: |history| history.iter().map(Record::to_message).collect(),
@@ -120,7 +118,6 @@ wire_fields! {
     // The following protobuf messages have no matching Rust struct, and map to a tuple, a wrapper or another existing
     // type.
     Box<TagEntry> => Option<pb::TagEntry>: |row| Some(row.to_message()), |m| valid(m).map(Box::new);
-    RegistryRules => pb::RegistryRules: |rules| pb::RegistryRules { rules: rules.to_wire() }, |m| valid(m.rules);
     Option<Description> => pb::NewDescription: |new| pb::NewDescription { text: new.to_wire() }, |m| valid(m.text);
     Option<WarmUp> => pb::NewWarmUp: |new| pb::NewWarmUp { warm_up: new.clone() }, |m| Some(m.warm_up);
     ObjectKey => pb::Object:

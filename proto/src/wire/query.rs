@@ -29,7 +29,7 @@ variant_by_variant! {
         [Query::UnknownObjects { region, objects }] = UnknownObjects as ObjectKeys { region, objects },
     }
     values {
-        [Query::Tag(key)] = Tag(key),
+        [Query::Route(key)] = Route(key),
         [Query::DigestTags(query)] = DigestTags(query),
         [Query::Content(query)] = Content(query),
         [Query::Usage(entry)] = Usage(entry),
@@ -45,6 +45,7 @@ variant_by_variant! {
 variant_by_variant! {
     QueryResponse => query_response::Response in QueryResponse.response;
     messages {
+        [QueryResponse::Route(route)] = Route as RouteView { route },
         [QueryResponse::TagEntry(entry)] = TagEntry as TagEntryView { entry },
         [QueryResponse::Usage(usage)] = Usage as UsageView { usage },
         [QueryResponse::Entry(entry)] = Entry as EntryView { entry },
@@ -52,7 +53,6 @@ variant_by_variant! {
     }
     values {
         [QueryResponse::Configuration(configuration)] = Configuration(configuration),
-        [QueryResponse::Tag(view)] = Tag(view),
         [QueryResponse::DigestTags(tags)] = DigestTags(tags),
         [QueryResponse::FetchedFrom(is_fetched)] = FetchedFrom(is_fetched),
         [QueryResponse::IsSignedOut(is_signed_out)] = IsSignedOut(is_signed_out),

@@ -22,8 +22,7 @@ use super::timeouts::{BACKGROUND_TIMEOUT, Limited, READ_TIMEOUT};
 use crate::config::{Azure, Cloud, Gcs, S3, S3Credentials, Service};
 use crate::error::Cause;
 use crate::local_files::ca_file::CaFile;
-use crate::object::Bucket;
-use crate::object::plain_cause;
+use crate::object::{Bucket, plain_cause};
 
 /// Most retries of a request that failed in transit or with a 5xx status.
 const STORE_RETRIES_MAX: usize = 3;

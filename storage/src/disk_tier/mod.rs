@@ -22,8 +22,7 @@ use opentelemetry::metrics::Meter;
 use parking_lot::Mutex;
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::limits;
-use roadstead_proto::limits::CHUNK_BYTES;
+use roadstead_proto::limits::{CHUNK_BYTES, WARNING_EVERY};
 use roadstead_proto::offload::offload;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
@@ -32,7 +31,7 @@ pub use self::file::BlockTags;
 use self::folder_and_size_limit::Folder;
 use crate::checksums::{BLOCK_BYTES, ChecksumKeys};
 use crate::config::DiskConfig;
-use crate::error::StorageError;
+use crate::error::Result;
 use crate::local_files::free_space::FreeSpaceFloor;
 use crate::local_files::verified_files::{SLOW_READ, VerifiedFiles};
 use crate::memory_use::caches::{Chunk, ChunkKey, into_blocks};
@@ -141,8 +140,8 @@ impl DiskTier {
         object: ObjectKey,
         size: u64,
         range: Range<u64>,
-        from_bucket: impl Future<Output = Result<Vec<Bytes>, StorageError>>,
-    ) -> Result<Vec<Bytes>, StorageError> {
+        from_bucket: impl Future<Output = Result<Vec<Bytes>>>,
+    ) -> Result<Vec<Bytes>> {
         let key = ChunkKey { object, index: range.start / CHUNK_BYTES };
         if let Some(chunk) = self.unwritten.lock().get(&key)
             && range.end <= key.index * CHUNK_BYTES + chunk.len() as u64
@@ -262,7 +261,7 @@ async fn apply_changes(folder: Arc<Folder>, mut queue: mpsc::Receiver<Change>) {
         let changed = Arc::clone(&folder);
         if let Ok(Err(error)) = offload(move || change(&changed)).await {
             folder.metrics.count(DiskEvent::WriteFailed);
-            if logged_at.is_none_or(|at| at.elapsed() >= limits::WARNING_EVERY) {
+            if logged_at.is_none_or(|at| at.elapsed() >= WARNING_EVERY) {
                 logged_at = Some(Instant::now());
                 let path = folder.config.path.display();
                 tracing::warn!(%path, %error, "the disk tier cannot be written: more is read from the bucket");

@@ -11,8 +11,8 @@ use std::{fmt, io};
 use parking_lot::Mutex;
 use roadstead_proto::cache::entry::ObjectKey;
 
+use super::free_space::FreeSpaceFloor;
 use crate::checksums::ChecksumBuilder;
-use crate::local_files::free_space::FreeSpaceFloor;
 
 /// The block size for the in-memory checksums of a temporary file. A reader must read at least one whole block to
 /// verify it. At this size, the checksums take 1 MB of memory for each GB of content.

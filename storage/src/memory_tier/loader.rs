@@ -12,13 +12,12 @@ use roadstead_proto::limits::CHUNK_BYTES;
 use crate::blob::{BlobStore, BlobStream};
 use crate::checksums::BLOCK_BYTES;
 use crate::disk_tier::DiskTier;
-use crate::error::{Damage, StorageError};
+use crate::error::{Damage, Result, StorageError};
 use crate::local_files::verified_files::VerifiedFiles;
 use crate::memory_use::caches::{Chunk, ChunkKey, ChunkMemory, into_blocks};
 use crate::memory_use::read_budget::{ReadBudget, ReadBudgetShare};
 use crate::metrics::{Lookup, MemoryMetrics};
-use crate::read_ahead::RangeRead;
-use crate::read_ahead::RangeSource;
+use crate::read_ahead::{RangeRead, RangeSource};
 
 /// The object that a reader reads.
 #[derive(Debug, Clone, Copy)]
@@ -68,7 +67,7 @@ impl Loader {
         index: u64,
         held: Option<ReadBudgetShare>,
         begun: Arc<AtomicBool>,
-    ) -> Result<(Arc<Chunk>, Option<ReadBudgetShare>), StorageError> {
+    ) -> Result<(Arc<Chunk>, Option<ReadBudgetShare>)> {
         let load = async {
             let range = blob.chunk(index);
             let _share = match held {
@@ -84,16 +83,11 @@ impl Loader {
 
     /// Loads a whole chunk before its reader needs it, once for all concurrent readers. The caller has reserved the
     /// memory for it.
-    pub(super) async fn load_ahead(
-        &self,
-        blob: LoadedObject,
-        index: u64,
-        read: &RangeRead,
-    ) -> Result<Arc<Chunk>, StorageError> {
+    pub(super) async fn load_ahead(&self, blob: LoadedObject, index: u64, read: &RangeRead) -> Result<Arc<Chunk>> {
         self.memory.get_or_load(blob.chunk_key(index), Box::pin(self.fetch_chunk(blob, index, read))).await
     }
 
-    async fn fetch_chunk(&self, blob: LoadedObject, index: u64, read: &RangeRead) -> Result<Arc<Chunk>, StorageError> {
+    async fn fetch_chunk(&self, blob: LoadedObject, index: u64, read: &RangeRead) -> Result<Arc<Chunk>> {
         self.metrics.record_lookup(Lookup::Load);
         let chunk = Arc::new(Chunk::new(self.fetch(blob, blob.chunk(index), read).await?));
         if let Some(disk) = &self.disk {
@@ -109,7 +103,7 @@ impl Loader {
         blob: LoadedObject,
         at: u64,
         begun: Arc<AtomicBool>,
-    ) -> Result<Bytes, StorageError> {
+    ) -> Result<Bytes> {
         self.metrics.record_lookup(Lookup::Block);
         let range = blob.block(at);
         // A small object (up to 4 MiB) has no stored block checksums, and may have to be read whole to check its
@@ -121,7 +115,7 @@ impl Loader {
     }
 
     /// Reads the blocks of `range`, which begins at a block boundary.
-    async fn fetch(&self, blob: LoadedObject, range: Range<u64>, read: &RangeRead) -> Result<Vec<Bytes>, StorageError> {
+    async fn fetch(&self, blob: LoadedObject, range: Range<u64>, read: &RangeRead) -> Result<Vec<Bytes>> {
         let from_store = async {
             let mut rest = range.clone();
             let mut items = Vec::new();
@@ -142,7 +136,7 @@ struct StoredObject<'a>(&'a dyn BlobStore, LoadedObject);
 
 #[async_trait]
 impl RangeSource<StorageError> for StoredObject<'_> {
-    async fn open(&self, range: Range<u64>) -> Result<BlobStream, StorageError> {
+    async fn open(&self, range: Range<u64>) -> Result<BlobStream> {
         self.0.get(&self.1.key, self.1.size, range).await
     }
 }

@@ -39,5 +39,7 @@ mod chunks_loaded_at_once;
 mod loader;
 mod range_reader;
 mod store;
+#[cfg(any(test, feature = "test-util"))]
+mod testing;
 
 pub use store::{Memory, TieredStore};

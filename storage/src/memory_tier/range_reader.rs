@@ -6,16 +6,16 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use roadstead_proto::limits::CHUNK_BYTES;
-use roadstead_proto::{limits, trace};
+use roadstead_proto::limits::{CHUNK_BYTES, SLOW_READER_AFTER};
+use roadstead_proto::trace;
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::admission::{ChunkState, ExpiringChunk, choose_holder};
 use super::chunks_loaded_at_once::Window;
 use super::loader::{LoadedObject, Loader};
 use crate::checksums::BLOCK_BYTES;
-use crate::error::{Damage, Operation, StorageError, TaskAborted};
+use crate::error::{Damage, Operation, Result, StorageError, TaskAborted};
 use crate::local_files::verified_files::OpenFile;
 use crate::memory_use::caches::Chunk;
 use crate::memory_use::read_budget::ReadBudgetShare;
@@ -41,7 +41,7 @@ pub(super) struct RangeReader {
     /// Index of the chunk that `chunk` refers to.
     index: u64,
     chunk: ChunkState,
-    ahead: ReadAhead<Result<Weak<ExpiringChunk>, StorageError>>,
+    ahead: ReadAhead<Result<Weak<ExpiringChunk>>>,
     /// How many chunks are loaded at once. `None` until the read meets a chunk that is not in memory.
     window: Option<Window>,
     /// The local file with the current chunk, while its blocks are read from there.
@@ -72,7 +72,7 @@ impl RangeReader {
     }
 
     /// Returns the next bytes, or `None` at the end of the range.
-    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, StorageError> {
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>> {
         if self.at >= self.end {
             return Ok(None);
         }
@@ -103,7 +103,7 @@ impl RangeReader {
 
     /// Checks the length of a cached chunk against the object size from the caller. The cache key does not contain the
     /// size, so the chunk may have been loaded for a different size.
-    fn check_size(&self, index: u64, chunk: &Chunk) -> Result<(), StorageError> {
+    fn check_size(&self, index: u64, chunk: &Chunk) -> Result<()> {
         let Range { start, end: expected } = self.blob.chunk(index);
         let actual = chunk.len() as u64;
         if start + actual == expected {
@@ -170,7 +170,7 @@ impl RangeReader {
 
     /// Returns chunk `index` of the object from memory, or loads it. Returns `None` if there is no memory to hold a
     /// whole chunk; the caller then reads one block at a time.
-    async fn find_or_load(&mut self, index: u64) -> Result<Option<Arc<Chunk>>, StorageError> {
+    async fn find_or_load(&mut self, index: u64) -> Result<Option<Arc<Chunk>>> {
         self.index = index;
         self.chunk = ChunkState::None;
         let key = self.blob.chunk_key(index);
@@ -228,7 +228,7 @@ impl RangeReader {
         let borrowed = Arc::new(Mutex::new(Some((chunk, share))));
         let expiring = Arc::downgrade(&borrowed);
         tokio::spawn(async move {
-            tokio::time::sleep(limits::SLOW_READER_AFTER).await;
+            sleep(SLOW_READER_AFTER).await;
             drop(expiring.upgrade().and_then(|chunk| chunk.lock().take()));
         });
         self.chunk = ChunkState::Borrowed(borrowed);
@@ -237,7 +237,7 @@ impl RangeReader {
 
     /// Waits for chunk `index` if it is being read ahead. Returns `None` if it is not, or if it was dropped because the
     /// reader came too late.
-    async fn take_read_ahead(&mut self, index: u64) -> Result<Option<(Arc<Chunk>, ReadBudgetShare)>, StorageError> {
+    async fn take_read_ahead(&mut self, index: u64) -> Result<Option<(Arc<Chunk>, ReadBudgetShare)>> {
         if self.ahead.first() != Some(self.blob.chunk(index)) {
             return Ok(None);
         }
@@ -268,7 +268,7 @@ impl RangeReader {
                     read.end(CHUNK_BYTES, began);
                     let waiting = loaded.map(|chunk| Arc::new(Mutex::new(Some((chunk, share)))));
                     drop(reader.send(waiting.as_ref().map(Arc::downgrade).map_err(Clone::clone)));
-                    tokio::time::sleep(limits::SLOW_READER_AFTER).await;
+                    sleep(SLOW_READER_AFTER).await;
                 })
             });
         }
@@ -306,12 +306,12 @@ impl AsRef<[u8]> for HeldBytes {
 /// Runs a load in a separate task. If the reader is dropped after the load has begun, the load continues, because other
 /// readers may wait for the same bytes. If the load is still waiting for memory, it is aborted; another reader of the
 /// same chunk then starts its own.
-async fn run<T, F>(load: impl FnOnce(Arc<AtomicBool>) -> F) -> Result<T, StorageError>
+async fn run<T, F>(load: impl FnOnce(Arc<AtomicBool>) -> F) -> Result<T>
 where
     T: Send + 'static,
-    F: Future<Output = Result<T, StorageError>> + Send + 'static,
+    F: Future<Output = Result<T>> + Send + 'static,
 {
-    struct Load<T>(JoinHandle<Result<T, StorageError>>, Arc<AtomicBool>);
+    struct Load<T>(JoinHandle<Result<T>>, Arc<AtomicBool>);
     impl<T> Drop for Load<T> {
         fn drop(&mut self) {
             if !self.1.load(Ordering::Relaxed) {

@@ -16,7 +16,7 @@ use super::loader::{LoadedObject, Loader};
 use super::range_reader::RangeReader;
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl, check_range};
 use crate::disk_tier::DiskTier;
-use crate::error::StorageError;
+use crate::error::{Result, StorageError};
 use crate::local_files::temp_file::TempFile;
 use crate::local_files::verified_files::VerifiedFiles;
 use crate::memory_use::caches::{ChunkKey, ChunkMemory};
@@ -29,7 +29,7 @@ use crate::metrics::MemoryMetrics;
 /// so that content that is pulled only once does not evict popular content.
 #[derive(Debug)]
 pub struct TieredStore {
-    loader: Arc<Loader>,
+    pub(super) loader: Arc<Loader>,
 }
 
 /// How much memory reads may use.
@@ -77,26 +77,16 @@ impl TieredStore {
     pub fn disk_tier(&self) -> Option<&Arc<DiskTier>> {
         self.loader.disk.as_ref()
     }
-
-    /// The bytes of memory that the chunk cache and all reads in progress currently use.
-    pub fn bytes_in_memory(&self) -> u64 {
-        let loader = &self.loader;
-        loader.memory.used()
-            + loader.loads.used()
-            + loader.read_ahead.used()
-            + loader.reader_chunks.used()
-            + loader.unsent_blocks.used()
-    }
 }
 
 #[deny(clippy::missing_trait_methods, reason = "a default method would bypass the inner store")]
 #[async_trait]
 impl BlobStore for TieredStore {
-    async fn stat(&self, key: &ObjectKey) -> Result<ObjectStat, StorageError> {
+    async fn stat(&self, key: &ObjectKey) -> Result<ObjectStat> {
         self.loader.slow.stat(key).await
     }
 
-    async fn get(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream, StorageError> {
+    async fn get(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream> {
         check_range(size, &range)?;
         if range.is_empty() {
             return self.loader.slow.get(key, size, range).await;
@@ -113,7 +103,7 @@ impl BlobStore for TieredStore {
         Ok(futures::stream::iter(first.map(Ok)).chain(rest).boxed())
     }
 
-    async fn get_uncached(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream, StorageError> {
+    async fn get_uncached(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream> {
         self.loader.slow.get_uncached(key, size, range).await
     }
 
@@ -122,19 +112,19 @@ impl BlobStore for TieredStore {
         self.disk_tier().is_some_and(|disk| !self.loader.memory.contains(&chunk) && disk.serves(&chunk))
     }
 
-    async fn put(&self, key: &ObjectKey, body: PutBody) -> Result<ObjectStat, StorageError> {
+    async fn put(&self, key: &ObjectKey, body: PutBody) -> Result<ObjectStat> {
         self.loader.slow.put(key, body).await
     }
 
-    async fn create_temp_file(&self, key: &ObjectKey) -> Result<Option<TempFile>, StorageError> {
+    async fn create_temp_file(&self, key: &ObjectKey) -> Result<Option<TempFile>> {
         self.loader.slow.create_temp_file(key).await
     }
 
-    async fn commit(&self, temp_file: TempFile) -> Result<ObjectStat, StorageError> {
+    async fn commit(&self, temp_file: TempFile) -> Result<ObjectStat> {
         self.loader.slow.commit(temp_file).await
     }
 
-    async fn delete(&self, key: &ObjectKey) -> Result<(), StorageError> {
+    async fn delete(&self, key: &ObjectKey) -> Result<()> {
         // The size is queried first: it gives the number of cached chunks to remove, and is unknown after the delete.
         let size = match self.loader.slow.stat(key).await {
             Ok(stat) => Some(stat.size),
@@ -152,23 +142,23 @@ impl BlobStore for TieredStore {
         Ok(())
     }
 
-    fn list(&self, scope: ListingScope) -> BoxStream<'static, Result<ListedObject, StorageError>> {
+    fn list(&self, scope: ListingScope) -> BoxStream<'static, Result<ListedObject>> {
         self.loader.slow.list(scope)
     }
 
-    async fn abort_uploads(&self, begun_before: Timestamp) -> Result<u64, StorageError> {
+    async fn abort_uploads(&self, begun_before: Timestamp) -> Result<u64> {
         self.loader.slow.abort_uploads(begun_before).await
     }
 
-    async fn time(&self) -> Result<Option<Timestamp>, StorageError> {
+    async fn time(&self) -> Result<Option<Timestamp>> {
         self.loader.slow.time().await
     }
 
-    async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>, StorageError> {
+    async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>> {
         self.loader.slow.presign(key, ttl).await
     }
 
-    async fn probe(&self) -> Result<(), StorageError> {
+    async fn probe(&self) -> Result<()> {
         self.loader.slow.probe().await
     }
 }

@@ -17,7 +17,7 @@ use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::limits::CHUNK_BYTES;
 
 use crate::checksums::{BLOCK_BYTES, Checksums};
-use crate::error::StorageError;
+use crate::error::Result;
 
 /// Memory use of an entry beside its bytes: key, cache node, counters, allocation headers. Rounded up, so that a
 /// million tiny objects stay within the limit.
@@ -104,8 +104,8 @@ impl ChunkMemory {
     pub(crate) async fn get_or_load(
         &self,
         key: ChunkKey,
-        load: BoxFuture<'_, Result<Arc<Chunk>, StorageError>>,
-    ) -> Result<Arc<Chunk>, StorageError> {
+        load: BoxFuture<'_, Result<Arc<Chunk>>>,
+    ) -> Result<Arc<Chunk>> {
         let chunk = self.chunks.try_get_with(key, load).await.map_err(|error| (*error).clone());
         self.chunks.run_pending_tasks().await;
         chunk
@@ -155,8 +155,8 @@ impl ChecksumMemory {
     pub(crate) async fn get_or_load(
         &self,
         key: &ObjectKey,
-        load: impl Future<Output = Result<Arc<Checksums>, StorageError>>,
-    ) -> Result<Arc<Checksums>, StorageError> {
+        load: impl Future<Output = Result<Arc<Checksums>>>,
+    ) -> Result<Arc<Checksums>> {
         let entry = self.0.entry(*key).or_try_insert_with(load).await.map_err(|error| (*error).clone())?;
         if entry.is_fresh() {
             self.0.run_pending_tasks().await;

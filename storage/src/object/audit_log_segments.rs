@@ -10,11 +10,11 @@ use futures::TryStreamExt as _;
 use object_store::{ObjectStore as _, ObjectStoreExt as _};
 use roadstead_proto::day::Day;
 
+use super::error::{failed_to, ignore_missing, without_object};
+use super::format_marker::check_present;
+use super::handle::Inner;
 use super::tier::ObjectTier;
-use crate::error::{Operation, StorageError};
-use crate::object::error::{ignore_missing, without_object};
-use crate::object::format_marker::check_present;
-use crate::object::handle::Inner;
+use crate::error::{Operation, Result, StorageError};
 use crate::paths::{self, SegmentName};
 
 /// One file of the audit log in the object store.
@@ -59,10 +59,10 @@ impl ObjectTier {
 impl Segments {
     /// Writes a file of the audit log, replacing any file of the same name. A name is only reused when a write is
     /// repeated because its response was lost, and then the content is the same.
-    pub async fn put(&self, name: &SegmentName, bytes: Bytes) -> Result<(), StorageError> {
+    pub async fn put(&self, name: &SegmentName, bytes: Bytes) -> Result<()> {
         self.0.admit(bytes.len() as u64)?;
         let result = self.0.store.put(&paths::segment_path(name), bytes.into()).await;
-        result.map(drop).map_err(|error| without_object(Operation::Put, error))
+        result.map(drop).map_err(failed_to(Operation::Put))
     }
 
     /// Reads a file of the audit log. Fails if it is larger than `limit` bytes.
@@ -82,13 +82,13 @@ impl Segments {
     }
 
     /// Lists the audit log files of a day, sorted by name.
-    pub async fn of_day(&self, day: Day) -> Result<Vec<Segment>, StorageError> {
+    pub async fn of_day(&self, day: Day) -> Result<Vec<Segment>> {
         let listed = self.0.store.list(Some(&paths::segments_folder(day)));
         let segments = listed.try_filter_map(async |meta| {
             Ok(paths::parse_segment(&meta.location).map(|name| Segment { name, size: meta.size }))
         });
         let segments: Result<Vec<Segment>, _> = segments.try_collect().await;
-        let mut segments = segments.map_err(|error| without_object(Operation::List, error))?;
+        let mut segments = segments.map_err(failed_to(Operation::List))?;
         if segments.is_empty() {
             check_present(&self.0.store, Operation::List).await?;
         }
@@ -97,17 +97,17 @@ impl Segments {
     }
 
     /// Lists the days for which the store has audit log files, oldest first.
-    pub async fn days(&self) -> Result<Vec<Day>, StorageError> {
+    pub async fn days(&self) -> Result<Vec<Day>> {
         let listed = self.0.store.list_with_delimiter(Some(&paths::SEGMENTS.into())).await;
-        let listed = listed.map_err(|error| without_object(Operation::List, error))?;
+        let listed = listed.map_err(failed_to(Operation::List))?;
         let mut days: Vec<Day> = listed.common_prefixes.iter().filter_map(paths::parse_segments_folder).collect();
         days.sort_unstable();
         Ok(days)
     }
 
     /// Removes a file of the audit log. Returns `Ok` if it does not exist.
-    pub async fn delete(&self, name: &SegmentName) -> Result<(), StorageError> {
+    pub async fn delete(&self, name: &SegmentName) -> Result<()> {
         let removed = self.0.store.delete(&paths::segment_path(name)).await;
-        ignore_missing(removed).map_err(|error| without_object(Operation::Delete, error))
+        ignore_missing(removed).map_err(failed_to(Operation::Delete))
     }
 }

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use object_store::{ObjectStore as _, ObjectStoreExt as _};
 
+use super::error::{failed_to, ignore_missing};
+use super::handle::Inner;
 use super::tier::ObjectTier;
-use crate::error::{Operation, StorageError};
-use crate::object::error::{ignore_missing, without_object};
-use crate::object::handle::Inner;
+use crate::error::{Operation, Result};
 use crate::paths::{self, BackupName, BackupPart};
 
 /// Size limit in bytes of the object that names the owning cluster. A larger one is not read.
@@ -49,8 +49,8 @@ impl ObjectTier {
 
 impl ClusterObjects {
     /// The cluster and region that the store belongs to; `None` for a new store.
-    pub async fn owner(&self) -> Result<Option<String>, StorageError> {
-        let failed = |error| without_object(Operation::Probe, error);
+    pub async fn owner(&self) -> Result<Option<String>> {
+        let failed = failed_to(Operation::Probe);
         match self.0.store.get(&paths::OWNER.into()).await {
             Ok(note) if note.meta.size <= OWNER_MAX => {
                 Ok(Some(String::from_utf8_lossy(&note.bytes().await.map_err(failed)?).trim().to_owned()))
@@ -61,39 +61,39 @@ impl ClusterObjects {
         }
     }
 
-    pub async fn set_owner(&self, owner: &str) -> Result<(), StorageError> {
+    pub async fn set_owner(&self, owner: &str) -> Result<()> {
         let written = self.0.store.put(&paths::OWNER.into(), format!("{owner}\n").into()).await;
-        written.map(drop).map_err(|error| without_object(Operation::Probe, error))
+        written.map(drop).map_err(failed_to(Operation::Probe))
     }
 
     /// All backups, the newest first, also the incomplete ones.
-    pub async fn backups(&self) -> Result<Vec<Backup>, StorageError> {
+    pub async fn backups(&self) -> Result<Vec<Backup>> {
         let listed = self.0.store.list(Some(&paths::BACKUPS.into()));
         let parts = listed.try_filter_map(async |meta| Ok(paths::parse_backup_part(&meta.location))).try_collect();
-        let mut parts: Vec<BackupPart> = parts.await.map_err(|error| without_object(Operation::List, error))?;
+        let mut parts: Vec<BackupPart> = parts.await.map_err(failed_to(Operation::List))?;
         parts.sort_unstable();
         let backups = parts.chunk_by(|one, next| one.backup == next.backup).rev();
         Ok(backups.map(|parts| Backup { name: parts[0].backup, parts: parts.to_vec() }).collect())
     }
 
-    pub async fn put_part(&self, part: BackupPart, bytes: Bytes) -> Result<(), StorageError> {
+    pub async fn put_part(&self, part: BackupPart, bytes: Bytes) -> Result<()> {
         self.0.admit(bytes.len() as u64)?;
         let written = self.0.store.put(&part.to_string().into(), bytes.into()).await;
-        written.map(drop).map_err(|error| without_object(Operation::Put, error))
+        written.map(drop).map_err(failed_to(Operation::Put))
     }
 
     /// Reads one part of a backup. Returns `None` if it has more than `max_bytes`.
-    pub async fn get_part(&self, part: BackupPart, max_bytes: u64) -> Result<Option<Bytes>, StorageError> {
-        let failed = |error| without_object(Operation::Get, error);
+    pub async fn get_part(&self, part: BackupPart, max_bytes: u64) -> Result<Option<Bytes>> {
+        let failed = failed_to(Operation::Get);
         let object = self.0.store.get(&part.to_string().into()).await.map_err(failed)?;
         if object.meta.size > max_bytes { Ok(None) } else { object.bytes().await.map(Some).map_err(failed) }
     }
 
     /// Removes a backup. Returns `Ok` if it does not exist.
-    pub async fn delete(&self, backup: &Backup) -> Result<(), StorageError> {
+    pub async fn delete(&self, backup: &Backup) -> Result<()> {
         for part in &backup.parts {
             let removed = self.0.store.delete(&part.to_string().into()).await;
-            ignore_missing(removed).map_err(|error| without_object(Operation::Delete, error))?;
+            ignore_missing(removed).map_err(failed_to(Operation::Delete))?;
         }
         Ok(())
     }

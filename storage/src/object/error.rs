@@ -51,6 +51,11 @@ pub(crate) fn without_object(operation: Operation, error: object_store::Error) -
     }
 }
 
+/// [`without_object`] for `map_err`.
+pub(super) fn failed_to(operation: Operation) -> impl Fn(object_store::Error) -> StorageError + Copy {
+    move |error| without_object(operation, error)
+}
+
 fn io_kind(error: &object_store::Error) -> Option<ErrorKind> {
     error_chain(error).find_map(|error| error.downcast_ref::<std::io::Error>()).map(std::io::Error::kind)
 }

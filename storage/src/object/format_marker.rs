@@ -5,7 +5,7 @@ use std::sync::Arc;
 use object_store::{ObjectStore, ObjectStoreExt as _};
 use roadstead_proto::format_version::{FORMAT_VERSION, OtherFormat};
 
-use super::error::without_object;
+use super::error::{failed_to, without_object};
 use super::local::LocalError;
 use crate::error::{Operation, StorageError};
 use crate::paths;
@@ -45,7 +45,7 @@ pub enum BackendError {
 /// Checks the marker object, which identifies a Roadstead store and its format version. Writes it if the store has
 /// none.
 pub(super) async fn check_marker(store: &Arc<dyn ObjectStore>) -> Result<(), BackendError> {
-    let failed = |error| without_object(Operation::Probe, error);
+    let failed = failed_to(Operation::Probe);
     let marker = match store.get(&paths::MARKER.into()).await {
         Ok(marker) => marker,
         Err(object_store::Error::NotFound { .. }) => {

@@ -10,16 +10,16 @@ use object_store::{ObjectStore, ObjectStoreExt as _};
 use roadstead_proto::cache::entry::ObjectKey;
 use tokio::sync::Semaphore;
 
+use super::error::{from_file_error, ignore_missing, translate};
 use super::format_marker::check_present;
 use super::local::LocalDirectory;
 use super::one_writer_per_key::Writers;
 use super::upload_concurrency::Options;
 use crate::checksums::ChecksumKeys;
-use crate::error::{Operation, StorageError};
+use crate::error::{Operation, Result, StorageError};
 use crate::local_files::verified_files::VerifiedFiles;
 use crate::memory_use::buffer_pool::Pool;
 use crate::memory_use::caches::ChecksumMemory;
-use crate::object::error::{from_file_error, ignore_missing, translate};
 use crate::paths;
 
 pub(super) struct Inner {
@@ -88,13 +88,13 @@ impl Inner {
     }
 
     /// Checks the free disk space for `bytes` more. Always succeeds for cloud stores.
-    pub(super) fn admit(&self, bytes: u64) -> Result<(), StorageError> {
+    pub(super) fn admit(&self, bytes: u64) -> Result<()> {
         let Some(local) = &self.local else { return Ok(()) };
         local.admit(bytes).map_err(|error| from_file_error(Operation::Put, error))
     }
 
     /// Deletes the object first and its checksums last, so that a visible object always has its checksums.
-    pub(super) async fn remove(&self, key: &ObjectKey) -> Result<(), StorageError> {
+    pub(super) async fn remove(&self, key: &ObjectKey) -> Result<()> {
         match self.store.delete(&paths::object_path(key)).await {
             Ok(()) => {}
             Err(error @ object_store::Error::NotFound { .. }) => {

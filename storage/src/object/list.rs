@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use futures::stream::BoxStream;
-use futures::{StreamExt as _, TryStreamExt as _};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore as _, ObjectStoreExt as _};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::time::Timestamp;
 
+use super::error::{failed_to, without_object};
+use super::format_marker::check_present;
+use super::handle::Inner;
 use super::local::LocalDirectory;
 use crate::blob::{ListedObject, ListingScope};
 use crate::error::{Operation, StorageError};
-use crate::object::error::without_object;
-use crate::object::format_marker::check_present;
-use crate::object::handle::Inner;
 use crate::paths;
 
 type ObjectListing = BoxStream<'static, Result<ListedObject, StorageError>>;
@@ -27,13 +27,13 @@ pub(super) fn list(inner: Arc<Inner>, scope: ListingScope) -> ObjectListing {
         // which may have far more files.
         (ListingScope::All, _) => {
             let folders = paths::ALGORITHMS.map(|algorithm| inner.store.list(Some(&paths::folder(algorithm).into())));
-            parse_all(futures::stream::iter(folders).flatten().boxed())
+            parse_all(stream::iter(folders).flatten().boxed())
         }
     };
     // An empty listing could also mean that the disk was unmounted or the bucket emptied. So in that case the store's
     // marker file is checked. The state keeps `inner` for this check, and drops it at the first object.
     let state = (objects, Some(inner));
-    futures::stream::try_unfold(state, |(mut objects, inner)| async move {
+    stream::try_unfold(state, |(mut objects, inner)| async move {
         match (objects.try_next().await?, inner) {
             (Some(object), _) => Ok(Some((object, (objects, None)))),
             (None, Some(inner)) => check_present(&inner.store, Operation::List).await.map(|()| None),
@@ -44,7 +44,7 @@ pub(super) fn list(inner: Arc<Inner>, scope: ListingScope) -> ObjectListing {
 }
 
 fn parse_all(metas: BoxStream<'static, object_store::Result<ObjectMeta>>) -> ObjectListing {
-    let metas = metas.map_err(|error| without_object(Operation::List, error));
+    let metas = metas.map_err(failed_to(Operation::List));
     metas.try_filter_map(|meta| async move { Ok(parse(&meta)) }).boxed()
 }
 
@@ -89,7 +89,7 @@ fn of_digest_locally(inner: Arc<Inner>, local: Arc<LocalDirectory>, digest: Dige
                 Err(error) => return Err(without_object(Operation::List, error)),
             }
         }
-        Ok(futures::stream::iter(objects.into_iter().map(Ok)))
+        Ok(stream::iter(objects.into_iter().map(Ok)))
     };
-    futures::stream::once(objects).try_flatten().boxed()
+    stream::once(objects).try_flatten().boxed()
 }

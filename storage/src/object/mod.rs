@@ -16,6 +16,8 @@ mod one_writer_per_key;
 mod plain_error;
 mod read;
 mod stored_checksums;
+#[cfg(any(test, feature = "test-util"))]
+mod testing;
 mod tier;
 mod upload_concurrency;
 mod verify_blocks;

@@ -25,11 +25,12 @@ use object_store::{
 use parking_lot::Mutex;
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::time::Timestamp;
+use tracing::{debug, warn};
 
+use super::error::{failed_to, ignore_missing};
 use super::handle::Inner;
 use super::list::modified;
 use crate::error::{Operation, StorageError};
-use crate::object::error::{ignore_missing, without_object};
 use crate::paths;
 
 /// The first line of the file that records a running multipart upload. It states the version of the file's format.
@@ -56,7 +57,7 @@ pub(super) async fn begin(inner: &Inner, key: &ObjectKey) -> Result<Box<dyn Mult
     if let Err(record_error) = written {
         if let Err(error) = upload.abort().await {
             let error = &error as &dyn std::error::Error;
-            tracing::warn!(%key, upload = upload.id, error, "failed to abort an unrecorded upload; it stays in the store");
+            warn!(%key, upload = upload.id, error, "failed to abort an unrecorded upload; it stays in the store");
         }
         return Err(record_error);
     }
@@ -73,13 +74,13 @@ pub(super) async fn abort_unfinished(inner: &Inner, begun_before: Timestamp) -> 
         let aborted = abort_recorded(&*inner.store, &**uploads, &record).await;
         Ok(aborted.unwrap_or_else(|error| {
             let error = &error as &dyn std::error::Error;
-            tracing::warn!(record = %record.location, error, "failed to abort an unfinished upload; this is tried again");
+            warn!(record = %record.location, error, "failed to abort an unfinished upload; this is tried again");
             false
         }))
     });
     let aborted = aborted.try_buffer_unordered(CONCURRENT_ABORTS_MAX);
     let count = aborted.try_fold(0, async |count, is_aborted| Ok(count + u64::from(is_aborted))).await;
-    count.map_err(|error| without_object(Operation::List, error))
+    count.map_err(failed_to(Operation::List))
 }
 
 /// Aborts the multipart upload whose id is stored in the file `record`, and removes that file. Returns `false` if the
@@ -97,7 +98,7 @@ async fn abort_recorded(store: &dyn ObjectStore, uploads: &dyn MultipartStore, r
     }
     let text = String::from_utf8_lossy(&text);
     let Some(id) = text.strip_prefix(RECORD_HEADING) else {
-        tracing::warn!(record = %record.location, "ignoring the record of an upload: it has the format of another release");
+        warn!(record = %record.location, "ignoring the record of an upload: it has the format of another release");
         return Ok(false);
     };
     abort(uploads, &paths::object_path(&key), &id.to_owned()).await?;
@@ -134,7 +135,7 @@ impl UploadById {
         tokio::spawn(async move {
             if let Err(error) = remove_record(&*store, &record).await {
                 let error = &error as &dyn std::error::Error;
-                tracing::debug!(%record, error, "failed to remove the record of an upload that has ended");
+                debug!(%record, error, "failed to remove the record of an upload that has ended");
             }
         });
     }

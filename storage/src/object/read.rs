@@ -11,25 +11,20 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-use futures::StreamExt as _;
+use futures::{StreamExt as _, stream};
 use object_store::ObjectStoreExt as _;
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::limits::CHUNK_BYTES;
 
+use super::handle::Inner;
 use super::stored_checksums;
-use super::verify_blocks::{BlockCheck, Blocks};
+use super::verify_blocks::Blocks;
 use crate::blob::{BlobStream, check_range};
 use crate::checksums::BLOCK_BYTES;
-use crate::error::{Damage, Operation, StorageError};
-use crate::object::handle::Inner;
+use crate::error::{Damage, Operation, Result, StorageError};
 use crate::paths;
 
-pub(super) async fn get(
-    inner: &Arc<Inner>,
-    key: &ObjectKey,
-    size: u64,
-    range: Range<u64>,
-) -> Result<BlobStream, StorageError> {
+pub(super) async fn get(inner: &Arc<Inner>, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream> {
     check_range(size, &range)?;
     if range.is_empty() {
         return read_nothing(inner, key, size).await;
@@ -40,17 +35,17 @@ pub(super) async fn get(
     } else {
         open_large(inner, key, size, span).await?
     };
-    let Some(first) = blocks.next_within(&range).await? else { return Ok(futures::stream::empty().boxed()) };
-    let rest = futures::stream::try_unfold((blocks, range), |(mut blocks, range)| async move {
+    let Some(first) = blocks.next_within(&range).await? else { return Ok(stream::empty().boxed()) };
+    let rest = stream::try_unfold((blocks, range), |(mut blocks, range)| async move {
         Ok(blocks.next_within(&range).await?.map(|item| (item, (blocks, range))))
     });
-    Ok(futures::stream::iter([Ok(first)]).chain(rest).boxed())
+    Ok(stream::iter([Ok(first)]).chain(rest).boxed())
 }
 
 /// Handles an empty range: reads nothing, but fails if the object does not exist.
-async fn read_nothing(inner: &Inner, key: &ObjectKey, size: u64) -> Result<BlobStream, StorageError> {
+async fn read_nothing(inner: &Inner, key: &ObjectKey, size: u64) -> Result<BlobStream> {
     match inner.store.head(&paths::object_path(key)).await {
-        Ok(meta) if meta.size == size => Ok(futures::stream::empty().boxed()),
+        Ok(meta) if meta.size == size => Ok(stream::empty().boxed()),
         Ok(meta) => Err(StorageError::corrupt(key, Damage::Size { expected: size, actual: meta.size })),
         Err(error) => Err(inner.convert_error(Operation::Get, key, error).await),
     }
@@ -58,11 +53,11 @@ async fn read_nothing(inner: &Inner, key: &ObjectKey, size: u64) -> Result<BlobS
 
 /// Reads an object of at most one chunk (4 MiB). It is verified as a whole against its digest, or block by block
 /// against checksums from an earlier read.
-async fn open_small(inner: &Arc<Inner>, key: &ObjectKey, size: u64, span: Range<u64>) -> Result<Blocks, StorageError> {
+async fn open_small(inner: &Arc<Inner>, key: &ObjectKey, size: u64, span: Range<u64>) -> Result<Blocks> {
     let in_parts = span != (0..size);
     if in_parts && let Some(checksums) = inner.checksums.get(key, size).await {
         let mut blocks = Blocks::open(inner, key, size, span).await?;
-        blocks.check = BlockCheck::Checksums(checksums);
+        blocks.checksums = Some(checksums);
         return Ok(blocks);
     }
     let mut blocks = Blocks::open(inner, key, size, 0..size).await?;
@@ -77,7 +72,7 @@ async fn open_small(inner: &Arc<Inner>, key: &ObjectKey, size: u64, span: Range<
 }
 
 /// Reads a large object, which is verified by block.
-async fn open_large(inner: &Arc<Inner>, key: &ObjectKey, size: u64, span: Range<u64>) -> Result<Blocks, StorageError> {
+async fn open_large(inner: &Arc<Inner>, key: &ObjectKey, size: u64, span: Range<u64>) -> Result<Blocks> {
     // The object and its checksums are requested concurrently. The object's error takes precedence: if the object is
     // missing, the error for its checksums is misleading.
     let opened = Blocks::open(inner, key, size, span.clone());
@@ -91,6 +86,6 @@ async fn open_large(inner: &Arc<Inner>, key: &ObjectKey, size: u64, span: Range<
         }
         (blocks, checksums) => (blocks, checksums?),
     };
-    blocks.check = BlockCheck::Checksums(checksums);
+    blocks.checksums = Some(checksums);
     Ok(blocks)
 }

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use object_store::ObjectStoreExt as _;
 use roadstead_proto::cache::entry::ObjectKey;
 
+use super::error::translate;
+use super::handle::Inner;
 use super::verify_blocks::Blocks;
 use crate::checksums::{Checksums, ChecksumsError, encoded_len};
-use crate::error::{Damage, Operation, StorageError, TaskAborted};
-use crate::object::error::translate;
-use crate::object::handle::Inner;
+use crate::error::{Damage, Operation, Result, StorageError, TaskAborted};
 use crate::paths;
 
 /// Returns the checksums of a large object, from memory or from the store.
-pub(super) async fn load(inner: &Inner, key: &ObjectKey, size: u64) -> Result<Arc<Checksums>, StorageError> {
+pub(super) async fn load(inner: &Inner, key: &ObjectKey, size: u64) -> Result<Arc<Checksums>> {
     let checksums = inner.checksums.get_or_load(key, read(inner, key, size)).await?;
     // The cache key does not include the size, so another caller may have cached checksums for a different size.
     if checksums.size() == size {
@@ -23,7 +23,7 @@ pub(super) async fn load(inner: &Inner, key: &ObjectKey, size: u64) -> Result<Ar
     }
 }
 
-async fn read(inner: &Inner, key: &ObjectKey, size: u64) -> Result<Arc<Checksums>, StorageError> {
+async fn read(inner: &Inner, key: &ObjectKey, size: u64) -> Result<Arc<Checksums>> {
     let unusable = |error: ChecksumsError| StorageError::corrupt(key, Damage::Checksums(error));
     let response = match inner.store.get(&paths::checksums_path(key)).await {
         Ok(response) => response,
@@ -45,7 +45,7 @@ async fn read(inner: &Inner, key: &ObjectKey, size: u64) -> Result<Arc<Checksums
 }
 
 /// Stores the checksums of a large object.
-pub(super) async fn store(inner: &Inner, key: &ObjectKey, checksums: &Checksums) -> Result<(), StorageError> {
+pub(super) async fn store(inner: &Inner, key: &ObjectKey, checksums: &Checksums) -> Result<()> {
     let stored = inner.store.put(&paths::checksums_path(key), checksums.encode(&key.digest).into()).await;
     stored.map(drop).map_err(|error| translate(Operation::Put, key, error))
 }
@@ -57,7 +57,7 @@ pub(super) async fn recreate(
     key: &ObjectKey,
     size: u64,
     cause: ChecksumsError,
-) -> Result<Arc<Checksums>, StorageError> {
+) -> Result<Arc<Checksums>> {
     let inner = Arc::clone(inner);
     let key = *key;
     // This runs in a separate task, so that the new checksums are stored even if the client disconnects meanwhile.

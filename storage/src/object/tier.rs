@@ -15,6 +15,7 @@ use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::offload::offload;
 use roadstead_proto::time::Timestamp;
 
+use super::error::failed_to;
 use super::format_marker::{BackendError, check_marker, check_marker_text, check_present, marker_text};
 use super::handle::Inner;
 use super::local::LocalDirectory;
@@ -22,12 +23,11 @@ use super::upload_concurrency::Options;
 use super::{list, multipart_upload, read, write};
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
 use crate::checksums::ChecksumKeys;
-use crate::error::{Operation, StorageError, TaskAborted};
+use crate::error::{Operation, Result, StorageError, TaskAborted};
 use crate::local_files::free_space::FreeSpaceFloor;
 use crate::local_files::temp_file::TempFile;
 use crate::local_files::verified_files::VerifiedFiles;
 use crate::memory_use::caches::ChecksumMemory;
-use crate::object::error::without_object;
 use crate::paths;
 
 /// The clients of a bucket. Names are relative to the configured prefix.
@@ -60,18 +60,9 @@ impl ObjectTier {
         };
         let opened = offload(open).await;
         let (directory, store) = opened.map_err(|_| StorageError::unavailable(Operation::Probe, TaskAborted))??;
-        Self::checked(Inner::new(Arc::new(store), None, None, Some(Arc::new(directory)), keys.clone(), options)).await
-    }
-
-    /// Opens any `ObjectStore`. Pass `uploads` if the store keeps the parts of abandoned multipart uploads until they
-    /// are aborted.
-    pub async fn open(
-        store: Arc<dyn ObjectStore>,
-        uploads: Option<Arc<dyn MultipartStore>>,
-        keys: &ChecksumKeys,
-        options: Options,
-    ) -> Result<Self, BackendError> {
-        Self::checked(Inner::new(store, uploads, None, None, keys.clone(), options)).await
+        let inner = Inner::new(Arc::new(store), None, None, Some(Arc::new(directory)), keys.clone(), options);
+        check_marker(&inner.store).await?;
+        Ok(Self { inner: Arc::new(inner) })
     }
 
     /// Creates the store for a bucket, without sending a request. Nothing may be written before
@@ -90,11 +81,6 @@ impl ObjectTier {
     /// Stops signing URLs. It is called if the store rejects signed URLs.
     pub(crate) fn stop_signing(&self) {
         self.inner.rejects_signed_urls.store(true, Ordering::Relaxed);
-    }
-
-    async fn checked(inner: Inner) -> Result<Self, BackendError> {
-        check_marker(&inner.store).await?;
-        Ok(Self { inner: Arc::new(inner) })
     }
 
     /// Opens a store read-only. No request is sent yet, so this succeeds even if the store is unreachable.
@@ -121,62 +107,62 @@ impl ObjectTier {
 
 #[async_trait]
 impl BlobStore for ObjectTier {
-    async fn stat(&self, key: &ObjectKey) -> Result<ObjectStat, StorageError> {
+    async fn stat(&self, key: &ObjectKey) -> Result<ObjectStat> {
         match self.inner.store.head(&paths::object_path(key)).await {
             Ok(meta) => Ok(ObjectStat { size: meta.size }),
             Err(error) => Err(self.inner.convert_error(Operation::Stat, key, error).await),
         }
     }
 
-    async fn get(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream, StorageError> {
+    async fn get(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream> {
         read::get(&self.inner, key, size, range).await
     }
 
-    async fn put(&self, key: &ObjectKey, body: PutBody) -> Result<ObjectStat, StorageError> {
+    async fn put(&self, key: &ObjectKey, body: PutBody) -> Result<ObjectStat> {
         write::put(&self.inner, key, body).await
     }
 
-    async fn create_temp_file(&self, key: &ObjectKey) -> Result<Option<TempFile>, StorageError> {
+    async fn create_temp_file(&self, key: &ObjectKey) -> Result<Option<TempFile>> {
         write::create_temp_file(&self.inner, key).await
     }
 
-    async fn commit(&self, temp_file: TempFile) -> Result<ObjectStat, StorageError> {
+    async fn commit(&self, temp_file: TempFile) -> Result<ObjectStat> {
         write::commit(&self.inner, temp_file).await
     }
 
-    async fn delete(&self, key: &ObjectKey) -> Result<(), StorageError> {
+    async fn delete(&self, key: &ObjectKey) -> Result<()> {
         self.inner.remove(key).await
     }
 
-    fn list(&self, scope: ListingScope) -> BoxStream<'static, Result<ListedObject, StorageError>> {
+    fn list(&self, scope: ListingScope) -> BoxStream<'static, Result<ListedObject>> {
         list::list(Arc::clone(&self.inner), scope)
     }
 
-    async fn abort_uploads(&self, begun_before: Timestamp) -> Result<u64, StorageError> {
+    async fn abort_uploads(&self, begun_before: Timestamp) -> Result<u64> {
         super::leftovers::remove(&self.inner, begun_before).await;
         multipart_upload::abort_unfinished(&self.inner, begun_before).await
     }
 
-    async fn time(&self) -> Result<Option<Timestamp>, StorageError> {
+    async fn time(&self) -> Result<Option<Timestamp>> {
         if self.inner.local.is_some() {
             return Ok(None);
         }
         self.probe().await?;
         let probe = self.inner.store.head(&paths::PROBE.into()).await;
-        let written_at = probe.map_err(|error| without_object(Operation::Probe, error))?.last_modified;
+        let written_at = probe.map_err(failed_to(Operation::Probe))?.last_modified;
         Ok(u64::try_from(written_at.timestamp_millis()).ok().map(Timestamp))
     }
 
-    async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>, StorageError> {
+    async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>> {
         let signer = self.inner.signer.as_ref().filter(|_| !self.inner.rejects_signed_urls.load(Ordering::Relaxed));
         let Some(signer) = signer else { return Ok(None) };
         let signed = signer.signed_url(Method::GET, &paths::object_path(key), ttl).await;
-        signed.map(|url| Some(SignedUrl::new(url))).map_err(|error| without_object(Operation::Presign, error))
+        signed.map(|url| Some(SignedUrl::new(url))).map_err(failed_to(Operation::Presign))
     }
 
-    async fn probe(&self) -> Result<(), StorageError> {
+    async fn probe(&self) -> Result<()> {
         check_present(&self.inner.store, Operation::Probe).await?;
         let written = self.inner.store.put(&paths::PROBE.into(), marker_text().into()).await;
-        written.map(drop).map_err(|error| without_object(Operation::Probe, error))
+        written.map(drop).map_err(failed_to(Operation::Probe))
     }
 }

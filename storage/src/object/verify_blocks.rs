@@ -17,12 +17,12 @@ use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::image::digest::Verifier;
 use roadstead_proto::offload::offload;
 
+use super::error::translate;
+use super::handle::Inner;
 use crate::checksums::{BLOCK_BYTES, ChecksumBuilder, ChecksumKeys, Checksums};
-use crate::error::{Damage, Operation, StorageError, TaskAborted};
+use crate::error::{Damage, Operation, Result, StorageError, TaskAborted};
 use crate::local_files::verified_files::VerifiedFile;
 use crate::memory_use::buffer_pool::Pool;
-use crate::object::error::translate;
-use crate::object::handle::Inner;
 use crate::paths;
 
 /// The number of file blocks that are read per call to a blocking thread. That is enough to make the cost of the call
@@ -34,7 +34,8 @@ pub(super) struct Blocks {
     key: ObjectKey,
     source: ObjectSource,
     pool: Arc<Pool>,
-    pub(super) check: BlockCheck,
+    /// Each block is verified against these checksums. Without them, the caller verifies the whole object.
+    pub(super) checksums: Option<Arc<Checksums>>,
     /// For a local file: the record of its verified blocks, which lets later readers skip the hashing.
     verified: Option<Arc<VerifiedFile>>,
     /// Blocks that are read and not yet returned.
@@ -51,19 +52,8 @@ enum ObjectSource {
     Stream(BoxStream<'static, object_store::Result<Bytes>>, Bytes),
 }
 
-pub(super) enum BlockCheck {
-    /// The caller verifies the blocks.
-    ByCaller,
-    Checksums(Arc<Checksums>),
-}
-
 impl Blocks {
-    pub(super) async fn open(
-        inner: &Inner,
-        key: &ObjectKey,
-        size: u64,
-        span: Range<u64>,
-    ) -> Result<Self, StorageError> {
+    pub(super) async fn open(inner: &Inner, key: &ObjectKey, size: u64, span: Range<u64>) -> Result<Self> {
         // Another user of a shared directory may have replaced the file with a named pipe, on which a read would wait for ever.
         if let Some(local) = &inner.local
             && tokio::fs::metadata(local.object(key)).await.is_ok_and(|metadata| !metadata.is_file())
@@ -100,21 +90,11 @@ impl Blocks {
         };
         let Range { start: at, end } = span;
         let pool = Arc::clone(&inner.pool);
-        Ok(Self {
-            key: *key,
-            source,
-            pool,
-            check: BlockCheck::ByCaller,
-            verified,
-            ready: VecDeque::new(),
-            at,
-            read: at,
-            end,
-        })
+        Ok(Self { key: *key, source, pool, checksums: None, verified, ready: VecDeque::new(), at, read: at, end })
     }
 
     /// Returns the verified bytes of the next block that are within `range`, or `None` at its end.
-    pub(super) async fn next_within(&mut self, range: &Range<u64>) -> Result<Option<Bytes>, StorageError> {
+    pub(super) async fn next_within(&mut self, range: &Range<u64>) -> Result<Option<Bytes>> {
         while self.at < range.end {
             let start = self.at;
             let Some(block) = self.next().await? else { return Ok(None) };
@@ -129,12 +109,12 @@ impl Blocks {
         Ok(None)
     }
 
-    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, StorageError> {
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>> {
         if self.ready.is_empty() {
             self.read_more().await?;
         }
         let Some(block) = self.ready.pop_front() else { return Ok(None) };
-        if let BlockCheck::Checksums(checksums) = &self.check {
+        if let Some(checksums) = &self.checksums {
             if !checksums.matches(self.at, &block) {
                 return Err(StorageError::corrupt(&self.key, Damage::Block { at: self.at }));
             }
@@ -153,7 +133,7 @@ impl Blocks {
         &mut self,
         keys: &ChecksumKeys,
         mut keep: impl FnMut(Bytes),
-    ) -> Result<Checksums, StorageError> {
+    ) -> Result<Checksums> {
         let mut verifier = Verifier::new(self.key.digest);
         let mut checksum_builder = ChecksumBuilder::new(keys);
         while let Some(block) = self.next().await? {
@@ -165,7 +145,7 @@ impl Blocks {
         Ok(checksum_builder.finish())
     }
 
-    async fn read_more(&mut self) -> Result<(), StorageError> {
+    async fn read_more(&mut self) -> Result<()> {
         let remaining = self.end - self.read;
         if remaining == 0 {
             return Ok(());

@@ -24,17 +24,18 @@ use object_store::{MultipartUpload, ObjectStoreExt as _, PutPayload};
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::limits::CHUNK_BYTES;
 use roadstead_proto::offload::offload;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
+use tracing::{debug, warn};
 
+use super::error::{from_file_error, translate};
+use super::handle::Inner;
 use super::one_writer_per_key::KeyGuard;
 use super::{multipart_upload, stored_checksums};
 use crate::blob::{ObjectStat, PutBody};
 use crate::checksums::ChecksumBuilder;
-use crate::error::{Operation, Rejection, StorageError, TaskAborted};
+use crate::error::{Operation, Rejection, Result, StorageError, TaskAborted};
 use crate::local_files::temp_file::TempFile;
-use crate::object::error::{from_file_error, translate};
-use crate::object::handle::Inner;
 use crate::part_sizes::part_at;
 use crate::paths;
 
@@ -42,7 +43,7 @@ use crate::paths;
 /// thousands of small slices, each of which keeps its whole network buffer in memory.
 const SMALL_PIECE: usize = 64 * 1024;
 
-pub(super) async fn put(inner: &Arc<Inner>, key: &ObjectKey, body: PutBody) -> Result<ObjectStat, StorageError> {
+pub(super) async fn put(inner: &Arc<Inner>, key: &ObjectKey, body: PutBody) -> Result<ObjectStat> {
     let mut object = UncommittedObject::begin(inner, key, body.size()).await;
     let mut body = body.into_stream();
     loop {
@@ -68,7 +69,7 @@ const UNCOUNTED_BYTES: usize = 64 * 1024;
 type WriteGuard = Box<dyn Any + Send>;
 
 /// Creates a file for the body of `key`, if the store is a directory.
-pub(super) async fn create_temp_file(inner: &Arc<Inner>, key: &ObjectKey) -> Result<Option<TempFile>, StorageError> {
+pub(super) async fn create_temp_file(inner: &Arc<Inner>, key: &ObjectKey) -> Result<Option<TempFile>> {
     let Some(local) = inner.local.clone() else { return Ok(None) };
     let key = *key;
     let guard = inner.writers.lock(key).await;
@@ -81,20 +82,25 @@ pub(super) async fn create_temp_file(inner: &Arc<Inner>, key: &ObjectKey) -> Res
 }
 
 /// Commits a temporary file in a separate task. If the caller is dropped, the commit is undone.
-pub(super) async fn commit(inner: &Arc<Inner>, mut temp_file: TempFile) -> Result<ObjectStat, StorageError> {
+pub(super) async fn commit(inner: &Arc<Inner>, mut temp_file: TempFile) -> Result<ObjectStat> {
     let inner = Arc::clone(inner);
     let key = *temp_file.key();
-    let (sender, receiver) = oneshot::channel();
-    tokio::spawn(async move {
+    commit_in_task(async move {
         let guard = temp_file.take_guard();
         let result = inner.finish_temp_file(&key, temp_file).await;
         let undo = guard.map(|guard| (inner, key, guard));
-        drop(sender.send(result.map(|stat| UnacknowledgedCommit { stat, undo })));
-    });
-    match receiver.await {
-        Ok(result) => result.map(UnacknowledgedCommit::acknowledge),
-        Err(_) => Err(StorageError::unavailable(Operation::Put, TaskAborted)),
-    }
+        result.map(|stat| UnacknowledgedCommit { stat, undo })
+    })
+    .await
+}
+
+/// Runs `commit` in a task of its own, so that it ends even if the caller is cancelled. In that case the result is
+/// dropped without an acknowledgement, which undoes the commit.
+async fn commit_in_task(
+    commit: impl Future<Output = Result<UnacknowledgedCommit>> + Send + 'static,
+) -> Result<ObjectStat> {
+    let committed = tokio::spawn(commit).await.map_err(|_| StorageError::unavailable(Operation::Put, TaskAborted))?;
+    committed.map(UnacknowledgedCommit::acknowledge)
 }
 
 /// An uncommitted object. Dropping it removes everything that it has written.
@@ -133,7 +139,7 @@ impl UncommittedObject {
         Self { inner: Arc::clone(inner), work: Some(work), size: size.filter(|_| inner.local.is_none()) }
     }
 
-    async fn write(&mut self, mut piece: Bytes) -> Result<(), StorageError> {
+    async fn write(&mut self, mut piece: Bytes) -> Result<()> {
         let Self { inner, work: Some(work), size } = self else { return Ok(()) };
         let limit = inner.options.object_bytes;
         if work.checksum_builder.size() + piece.len() as u64 > limit {
@@ -160,23 +166,16 @@ impl UncommittedObject {
         Ok(())
     }
 
-    async fn commit(mut self) -> Result<ObjectStat, StorageError> {
+    async fn commit(mut self) -> Result<ObjectStat> {
         let Some(work) = self.work.take() else { return Err(StorageError::unavailable(Operation::Put, TaskAborted)) };
         let inner = Arc::clone(&self.inner);
-        let (sender, receiver) = oneshot::channel();
-        tokio::spawn(async move {
+        commit_in_task(async move {
             let UploadWork { key, guard, checksum_builder, part, upload } = work;
             let result = inner.finish(&key, checksum_builder, part, upload).await;
             let guard: WriteGuard = Box::new(guard);
-            let result = result.map(|stat| UnacknowledgedCommit { stat, undo: Some((inner, key, guard)) });
-            // If the caller was cancelled, nobody receives the `UnacknowledgedCommit`. It is then dropped, and its
-            // destructor deletes the object.
-            drop(sender.send(result));
-        });
-        match receiver.await {
-            Ok(result) => result.map(UnacknowledgedCommit::acknowledge),
-            Err(_) => Err(StorageError::unavailable(Operation::Put, TaskAborted)),
-        }
+            result.map(|stat| UnacknowledgedCommit { stat, undo: Some((inner, key, guard)) })
+        })
+        .await
     }
 
     async fn discard(mut self) {
@@ -184,7 +183,7 @@ impl UncommittedObject {
             // The clean-up runs in a separate task, so that it completes even if the caller is dropped.
             let cleaned = tokio::spawn(work.clean_up());
             if let Err(error) = cleaned.await {
-                tracing::warn!(error = &error as &dyn std::error::Error, "the clean-up after a failed put was aborted");
+                warn!(error = &error as &dyn std::error::Error, "the clean-up after a failed put was aborted");
             }
         }
     }
@@ -222,7 +221,7 @@ impl Drop for UnacknowledgedCommit {
         // Without a runtime the process is ending. Garbage collection removes the object later.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         runtime.spawn(async move {
-            tracing::debug!(%key, "a put was cancelled during its commit; removing the object");
+            debug!(%key, "a put was cancelled during its commit; removing the object");
             inner.remove_leftovers(&key).await;
             drop(guard);
         });
@@ -230,7 +229,7 @@ impl Drop for UnacknowledgedCommit {
 }
 
 impl UploadWork {
-    async fn send_part(&mut self, inner: &Inner) -> Result<(), StorageError> {
+    async fn send_part(&mut self, inner: &Inner) -> Result<()> {
         let failed = |error| translate(Operation::Put, &self.key, error);
         if self.upload.is_none() {
             let handle = multipart_upload::begin(inner, &self.key).await.map_err(failed)?;
@@ -284,7 +283,7 @@ impl Upload {
         // The abort is expected to fail after a failed commit to a local directory, because `LocalFileSystem` no longer
         // knows its temporary file. `clear_temp_files` removes that file instead.
         if let Err(error) = self.handle.abort().await {
-            tracing::debug!(%key, error = &error as &dyn std::error::Error, "failed to abort an upload");
+            debug!(%key, error = &error as &dyn std::error::Error, "failed to abort an upload");
         }
     }
 }
@@ -297,7 +296,7 @@ impl Inner {
         checksum_builder: ChecksumBuilder,
         mut part: UploadPart,
         mut upload: Option<Upload>,
-    ) -> Result<ObjectStat, StorageError> {
+    ) -> Result<ObjectStat> {
         let size = checksum_builder.size();
         let committed = async {
             if size > CHUNK_BYTES {
@@ -322,7 +321,7 @@ impl Inner {
 
     /// Commits a body that is already in a temporary file: stores its checksums, and renames the file. After an error
     /// nothing is visible.
-    async fn finish_temp_file(&self, key: &ObjectKey, mut temp_file: TempFile) -> Result<ObjectStat, StorageError> {
+    async fn finish_temp_file(&self, key: &ObjectKey, mut temp_file: TempFile) -> Result<ObjectStat> {
         let Some(local) = self.local.clone() else {
             return Err(StorageError::Rejected { operation: Operation::Put, source: Rejection::ForeignTempFile(*key) });
         };
@@ -354,7 +353,7 @@ impl Inner {
             Ok(()) | Err(StorageError::Unavailable { .. }) => {}
             Err(error) => {
                 let error = &error as &dyn std::error::Error;
-                tracing::warn!(%key, error, "failed to remove an unreferenced object; garbage collection removes it later");
+                warn!(%key, error, "failed to remove an unreferenced object; garbage collection removes it later");
             }
         }
         if let Some(local) = &self.local {

@@ -77,10 +77,15 @@ async function story({ newPage, inspect, step }) {
     await inspect(page, "rule-refuse");
     await page.getByLabel(/^Replace/).check();
     await page.getByLabel("From when").fill(new Date(Date.now() + 3 * 86_400_000).toISOString().slice(0, 10));
-    // The changed rule is tried first.
-    await click("Add the rule");
+    await click("Show whom it would hit");
     await text(/It would have replaced the image in \d+.pulls? of 1.account/);
     await inspect(page, "rule-replace");
+    // A replacement that does not exist is questioned.
+    await page.getByLabel("Image to use instead").fill("dhi.io/python:3.31");
+    await click("Add the rule");
+    await text("The replacement dhi.io/python:3.31 does not exist.");
+    await inspect(page, "rule-doubt");
+    await page.getByLabel("Image to use instead").fill("dhi.io/python:3.13");
     await addRule();
     await text("only warns until its date");
     await inspect(page, "registry-rules");

@@ -75,7 +75,7 @@ async function story({ newPage, inspect, step }) {
   });
 
   await step("a refused password is shown on the overview", async () => {
-    printed = pull(2, "python:3.13").stderr;
+    printed = pull(2, "dhi.io/python:3.13").stderr;
     assert.match(printed, /502/);
     await page.goto("/ui/");
     await headline("Some pulls fail: the upstream “dhi” refuses our password.");
@@ -109,9 +109,9 @@ async function story({ newPage, inspect, step }) {
   await step("the first pull appears on the open overview", async () => {
     await page.goto("/ui/");
     await page.getByText("Waiting for the first pull").waitFor();
-    pulls(2, "python:3.13");
+    pulls(2, "dhi.io/python:3.13");
     await page.getByText("The first pull has arrived").waitFor();
-    pulls(2, "python:3.13");
+    pulls(2, "dhi.io/python:3.13");
     await page.reload();
     await headline(/The cache saved|Roadstead has served/);
     await page.locator(".chart").hover();
@@ -133,7 +133,7 @@ async function story({ newPage, inspect, step }) {
 
   await step("the image is deleted", async () => {
     await page.goto("/ui/images");
-    await page.getByLabel("Choose library/alpine").check();
+    await page.getByLabel("Choose docker.io/library/alpine").check();
     await inspect(page, "images");
     await click(/^Purge/);
     await headline(/^Purge/);

@@ -27,13 +27,13 @@ async fn pulled_and_warmed_images_are_verified_after_a_restart_without_the_upstr
         sandbox.run(&format!("skopeo --registries.d registries.d copy -q --src-tls-verify=false docker://{PREFIX}/{image} dir:$(mktemp -d -p .)"))
     };
     let unsigned_is_pulled_and_not_verified = || {
-        pull("unsigned:1");
-        let printed = sandbox.fails(&verify("unsigned:1"));
+        pull("team/unsigned:1");
+        let printed = sandbox.fails(&verify("team/unsigned:1"));
         assert!(printed.contains("no signatures found"), "{printed}");
     };
 
     let registry = Distribution::start(&sandbox);
-    registry.push_image("unsigned", &["amd64"]).await;
+    registry.push_image("team/unsigned", &["amd64"]).await;
     let roadstead = sandbox.serve(AS_UPSTREAM);
     let mut signed = Vec::new();
     for (format, is_bundle) in FORMATS {

@@ -19,8 +19,8 @@ use crate::world::World;
 /// The end of a blob, which a gateway sends only after the digest check.
 const HELD_BACK: usize = 64 * 1024;
 
-/// The paths of a virtual registry before the repository: by number and by prefix, as part of a name and as a mirror.
-pub(crate) type Addresses = [String; 3];
+/// The paths of a virtual registry before the repository: by number and by prefix.
+pub(crate) type Addresses = [String; 2];
 
 pub(crate) async fn run(client: &Client, world: &World, cluster: &impl Cluster, addresses: &Addresses) {
     let random = &mut StdRng::seed_from_u64(client.seed);

@@ -19,7 +19,7 @@ use crate::settings::{Repository, Seconds};
 
 pub(crate) const BUDGET_WINDOW: Seconds = 10.0;
 /// The size of a layer that is not pushed for its size.
-const SMALL_LAYER: u64 = 32;
+pub(crate) const SMALL_LAYER: u64 = 32;
 
 pub(crate) struct RegistryRequest<'a> {
     pub head: &'a Parts,
@@ -53,6 +53,8 @@ pub(crate) struct Registry {
     /// Each of the next bodies takes one, with the percentage of the body at which it strikes.
     body_faults: VecDeque<(BodyFault, u64)>,
     repositories: BTreeMap<Repository, Images>,
+    /// For a hostile registry: the platform of the image that it has under every name and tag.
+    pub under_every_name: Option<usize>,
     server: Server,
 }
 
@@ -88,6 +90,7 @@ impl Registry {
             disturbance: None,
             body_faults: VecDeque::new(),
             repositories: BTreeMap::new(),
+            under_every_name: None,
             server: Server::new(&config),
         };
         registry.apply_credentials();
@@ -170,6 +173,7 @@ impl Registry {
     }
 
     pub fn answer(&mut self, request: &RegistryRequest<'_>, catalog: &mut Catalog) -> Reply {
+        self.claim_name(request.head.uri.path(), catalog);
         let (effect, meaning) = match self.disturb(request) {
             Some((effect, fault @ Fault::RateLimited(wait))) => {
                 (vec![effect, Injected::header("retry-after", &wait.to_string()).effect], Meaning::Fault(fault))
@@ -188,6 +192,15 @@ impl Registry {
             self.hide_fallback_tag(request, &catalog.objects[subject].digest);
         }
         reply
+    }
+
+    /// A hostile registry pushes its image to each name just before it answers for that name.
+    fn claim_name(&self, path: &str, catalog: &Catalog) {
+        let (Some(platform), Some(path)) = (self.under_every_name, path.strip_prefix("/v2/")) else { return };
+        if let Some((name, reference)) = path.split_once("/manifests/").or_else(|| path.split_once("/blobs/")) {
+            let tag = if reference.contains(':') { "latest" } else { reference };
+            self.server.push(name, tag, &catalog.index_of(&[platform]));
+        }
     }
 
     /// What a request meets before it reaches the registry.

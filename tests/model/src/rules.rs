@@ -1,7 +1,7 @@
-//! The last part of a run: the rules of a registry, under random pushes and changes.
+//! The last part of a run: the rules of a group, under random pushes and changes.
 //!
-//! It has a registry and an upstream of its own, so that the other promises need not know rules. The decision is written a second time
-//! here, from the documentation.
+//! It has two registries and an upstream of its own, so that the other promises need not know rules. The decision is
+//! written a second time here, from the documentation.
 
 use std::fmt;
 
@@ -12,7 +12,11 @@ use crate::plan::pick;
 use crate::settings::{REPOSITORIES, Repository, Seconds};
 
 pub(crate) const TEAMS: [&str; 2] = ["shop", "data"];
-/// A round has one change, and then a pull of each repository by each team.
+/// The names of two virtual registries of one group. They share their upstream.
+pub(crate) const REGISTRIES: [&str; 2] = ["laptops", "runners"];
+/// The host that this upstream stands for.
+pub(crate) const HOST: &str = "ruled.example";
+/// A round has one change, and then a pull of each repository by each team. The teams use different registries.
 pub(crate) const ROUNDS: usize = 12;
 pub(crate) const ROUND: Seconds = 4.0;
 /// The upstream is down in the last rounds.
@@ -38,6 +42,8 @@ pub(crate) struct Rule {
     pub effect: Effect,
     pub repository: Repository,
     pub team: Option<&'static str>,
+    /// `None`: the rule holds in the whole group.
+    pub registry: Option<&'static str>,
     pub from: Option<Seconds>,
     pub until: Option<Seconds>,
 }
@@ -56,6 +62,7 @@ pub(crate) struct RuledPull {
     pub began: Seconds,
     pub ended: Seconds,
     pub team: &'static str,
+    pub registry: &'static str,
     pub repository: Repository,
     pub digest: Option<usize>,
     /// The outcome of the whole pull, including the platform's manifest and the layer, which are requested under the
@@ -100,35 +107,58 @@ impl Rule {
             cooldown,
             cooldown,
         ];
-        let from = random.random_bool(0.3).then_some(now + ROUND);
+        let effect = pick(random, &effects);
+        // A pin holds at once, for all teams and in all registries.
+        let may_be_narrow = !matches!(effect, Effect::Pin(_));
+        let team = pick(random, &[None, Some(TEAMS[0])]).filter(|_| may_be_narrow);
+        let registry = pick(random, &[None, None, Some(REGISTRIES[0])]).filter(|_| may_be_narrow);
+        let from = (may_be_narrow && random.random_bool(0.3)).then_some(now + ROUND);
         let until = random.random_bool(0.3).then_some(now + 3.0 * ROUND);
-        Self { effect: pick(random, &effects), repository, team: pick(random, &[None, Some(TEAMS[0])]), from, until }
+        Self { effect, repository, team, registry, from, until }
     }
 
     pub fn is_replaced_by(&self, new: &Self) -> bool {
         let has_same_times = (self.from, self.until.is_some()) == (new.from, new.until.is_some());
-        (self.effect.question(), self.repository, self.team) == (new.effect.question(), new.repository, new.team)
-            && (has_same_times || matches!(new.effect, Effect::Pin(_) | Effect::Release(_)))
+        let subject = |rule: &Self| (rule.effect.question(), rule.repository, rule.team, rule.registry);
+        subject(self) == subject(new) && (has_same_times || matches!(new.effect, Effect::Pin(_) | Effect::Release(_)))
     }
 
     /// Its fields in the API.
     pub fn to_json(self, digest: impl Fn(usize) -> String, time: impl Fn(Seconds) -> String) -> serde_json::Value {
         use serde_json::json;
+        let instead = format!("{HOST}/{}", other(self.repository));
         let mut rule = match self.effect {
             Effect::Allow => json!({ "effect": "allow", "tag": "v1" }),
             Effect::Deny => json!({ "effect": "deny", "tag": "v1" }),
-            Effect::Replace => json!({ "effect": "replace", "tag": "v1", "instead": other(self.repository) }),
+            Effect::Replace => json!({ "effect": "replace", "tag": "v1", "instead": instead }),
             Effect::Pin(image) => json!({ "effect": "pin", "tag": "v1", "digest": digest(image) }),
             Effect::Release(image) => json!({ "effect": "release", "digest": digest(image) }),
             Effect::Cooldown { delay, is_strict } => {
                 json!({ "effect": "cooldown", "delay": format!("{delay}s"), "strict": is_strict })
             }
         };
-        rule["image"] = json!(self.repository);
+        rule["image"] = json!(format!("{HOST}/{}", self.repository));
+        rule["registry"] = json!(self.registry);
         rule["teams"] = json!(self.team.map(|team| [format!("token:{team}")]));
         rule["from"] = json!(self.from.map(&time));
         rule["until"] = json!(self.until.map(&time));
         rule
+    }
+
+    /// The text by which a pin or a release is removed. `None` for other rules, which go if a list omits them.
+    pub fn to_removal(self, digest: impl Fn(usize) -> String, time: impl Fn(Seconds) -> String) -> Option<String> {
+        let rule = match self.effect {
+            Effect::Pin(image) => format!("pin {HOST}/{}:v1 to {}", self.repository, digest(image)),
+            Effect::Release(image) => format!("release {HOST}/{}@{}", self.repository, digest(image)),
+            _ => return None,
+        };
+        let clauses = [
+            self.registry.map(|registry| format!(" in {registry}")),
+            self.from.map(|from| format!(" from {}", time(from))),
+            self.until.map(|until| format!(" until {}", time(until))),
+            self.team.map(|team| format!(" for token:{team}")),
+        ];
+        Some([rule].into_iter().chain(clauses.into_iter().flatten()).collect())
     }
 }
 
@@ -137,13 +167,14 @@ impl RuledPull {
         self.rules.iter().filter(move |rule| {
             rule.repository == repository
                 && rule.team.is_none_or(|team| team == self.team)
+                && rule.registry.is_none_or(|registry| registry == self.registry)
                 && rule.from.is_none_or(|from| from <= at)
                 && rule.until.is_none_or(|until| at < until)
         })
     }
 
     fn deciding(&self, repository: Repository, at: Seconds, is_candidate: impl Fn(Effect) -> bool) -> Option<&Rule> {
-        let rank = |rule: &Rule| (rule.team.is_some(), rule.until.is_some(), rule.from);
+        let rank = |rule: &Rule| (rule.team.is_some(), rule.registry.is_some(), rule.until.is_some(), rule.from);
         let candidates = self.in_force(repository, at).filter(|rule| is_candidate(rule.effect));
         candidates.max_by(|one, other| rank(one).partial_cmp(&rank(other)).expect("times are numbers"))
     }
@@ -218,10 +249,8 @@ impl RuledPull {
 
 impl fmt::Display for RuledPull {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { began, ended, team, repository, digest, outcome, rules, seen, .. } = self;
-        write!(
-            f,
-            "{began:.3}..{ended:.3} {team} pulls {repository} {digest:?}: {outcome:?}, by {rules:?} after {seen:?}"
-        )
+        let Self { began, ended, team, registry, repository, digest, outcome, rules, seen, .. } = self;
+        write!(f, "{began:.3}..{ended:.3} {team} pulls {repository} {digest:?} in {registry}: {outcome:?}")?;
+        write!(f, ", by {rules:?} after {seen:?}")
     }
 }

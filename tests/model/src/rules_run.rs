@@ -12,7 +12,7 @@ use crate::cluster::{Cluster, Connections, GATEWAYS};
 use crate::history::{Meaning, Target};
 use crate::plan::{Disturbance, Product, RegistryChange, SignIn, pick};
 use crate::registry::{Registry, header};
-use crate::rules::{OUTAGE_ROUNDS, Outcome, ROUND, ROUNDS, Rule, RuledPull, TEAMS};
+use crate::rules::{HOST, OUTAGE_ROUNDS, Outcome, REGISTRIES, ROUND, ROUNDS, Rule, RuledPull, TEAMS};
 use crate::settings::{REPOSITORIES, Repository, Seconds};
 use crate::world::{State, World};
 
@@ -38,7 +38,7 @@ pub(crate) async fn play(world: &World, cluster: &impl Cluster, random: &mut Std
     let mut run =
         Run { world, connections: Connections::new(cluster), upstream, rules: Vec::new(), is_in_outage: false };
     let path = "v4/groups/default/-/virtual_registries/container/registries";
-    let created = run.call("POST", path, json!({ "name": "ruled" })).await?;
+    let created = run.call("POST", path, json!({ "name": REGISTRIES[0] })).await?;
     // Rules have dates in whole seconds of the cluster's clock.
     let created_at =
         humantime::parse_rfc3339(created["created_at"].as_str().unwrap_or_default()).map_err(io::Error::other)?;
@@ -48,13 +48,12 @@ pub(crate) async fn play(world: &World, cluster: &impl Cluster, random: &mut Std
         let seconds = Duration::from_secs(since_1970.as_secs() + 1) + Duration::from_secs_f64((at - start).round());
         humantime::format_rfc3339_seconds(UNIX_EPOCH + seconds).to_string()
     };
-    let registry = format!("v1/registries/{}", created["id"]);
-    run.call(
-        "POST",
-        &format!("{registry}/upstreams"),
-        json!({ "name": "ruled", "url": url, "cache_validity_seconds": 1 }),
-    )
-    .await?;
+    let second = run.call("POST", path, json!({ "name": REGISTRIES[1] })).await?;
+    let fields = json!({ "name": "ruled", "url": url, "stands_for": HOST, "cache_validity_seconds": 1 });
+    let shared = run.call("POST", &format!("v1/registries/{}/upstreams", created["id"]), fields).await?;
+    run.call("POST", "v1/registry_upstreams", json!({ "registry_id": second["id"], "upstream_id": shared["id"] }))
+        .await?;
+    let rules_of_group = format!("v1/groups/{}/rules", created["group_id"]);
     let mut tokens = Vec::new();
     for team in TEAMS {
         tokens.push(
@@ -75,21 +74,26 @@ pub(crate) async fn play(world: &World, cluster: &impl Cluster, random: &mut Std
         let repository = pick(random, &REPOSITORIES);
         let images: Vec<usize> = run.seen().iter().filter(|seen| seen.0 == repository).map(|seen| seen.1).collect();
         if !images.is_empty() {
+            let mut dropped = run.rules.clone();
             run.rules.retain(|_| random.random_bool(0.85));
             let rule = Rule::random(random, repository, &images, now);
             run.rules.retain(|other| !other.is_replaced_by(&rule));
             run.rules.push(rule);
             let digest = |image: usize| world.state().catalog.objects[image].digest.clone();
             let rules: Vec<Value> = run.rules.iter().map(|rule| rule.to_json(digest, time)).collect();
-            run.call("PATCH", &registry, json!({ "rules": rules })).await?;
+            dropped.retain(|rule| !run.rules.contains(rule));
+            let remove: Vec<String> = dropped.iter().filter_map(|rule| rule.to_removal(digest, time)).collect();
+            run.call("PATCH", &rules_of_group, json!({ "rules": rules, "remove": remove })).await?;
         }
         // On a busy machine the rounds fall behind. The change must still reach both gateways before the first pull.
         world.wait_until((now + ROUND / 2.0).max(world.now() + ROUND / 4.0)).await;
-        for (team, token) in TEAMS.into_iter().zip(&tokens) {
+        let registries = pick(random, &[REGISTRIES, [REGISTRIES[1], REGISTRIES[0]]]);
+        for ((team, token), registry) in TEAMS.into_iter().zip(&tokens).zip(registries) {
+            let client = (team, token.as_str().unwrap_or_default());
             let direct =
                 (!images.is_empty() && team == TEAMS[round % 2]).then(|| (repository, Some(pick(random, &images))));
             for (repository, digest) in REPOSITORIES.map(|repository| (repository, None)).into_iter().chain(direct) {
-                pulls.push(run.pull(random, (team, token.as_str().unwrap_or_default()), repository, digest).await?);
+                pulls.push(run.pull(random, client, registry, repository, digest).await?);
             }
         }
     }
@@ -120,13 +124,14 @@ impl<C: Cluster> Run<'_, C> {
         &mut self,
         random: &mut StdRng,
         (team, token): (&'static str, &str),
+        registry: &'static str,
         repository: Repository,
         digest: Option<usize>,
     ) -> io::Result<RuledPull> {
         let world = self.world;
         let digest_of = |object: usize| world.state().catalog.objects[object].digest.clone();
         let mut get = async |path: String| {
-            let request = Request::get(format!("/v2/default_ruled/{repository}/{path}"))
+            let request = Request::get(format!("/v2/default_{registry}/{repository}/{path}"))
                 .header("authorization", format!("Bearer {token}"));
             self.connections.send(random.random_range(..GATEWAYS), request, String::new()).await
         };
@@ -151,7 +156,19 @@ impl<C: Cluster> Run<'_, C> {
         }
         let has_warning = response.headers().contains_key("warning");
         let (is_in_outage, rules, seen) = (self.is_in_outage, self.rules.clone(), self.seen());
-        Ok(RuledPull { began, ended, team, repository, digest, outcome, has_warning, is_in_outage, rules, seen })
+        Ok(RuledPull {
+            began,
+            ended,
+            team,
+            registry,
+            repository,
+            digest,
+            outcome,
+            has_warning,
+            is_in_outage,
+            rules,
+            seen,
+        })
     }
 
     async fn call(&mut self, method: &str, path: &str, fields: Value) -> io::Result<Value> {

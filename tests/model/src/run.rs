@@ -9,16 +9,18 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use crate::client::{self, Addresses};
+use crate::client;
 use crate::cluster::{ADMIN_TOKEN, Cluster, Connections, GATEWAYS};
 use crate::history::{History, Meaning, Step, Target};
-use crate::names::{HOSTS, NamedPull, spellings};
-use crate::plan::{Change, Name, Plan, RegistryChange, pick};
-use crate::registry::{Registry, header};
+use crate::names::{Base, HOSTILE, HOSTS, NamedPull, OFFICIAL, Source, Spelling};
+use crate::plan::{Change, Name, Plan, Product, RegistryChange, SignIn, pick};
+use crate::registry::{Registry, SMALL_LAYER, header};
 use crate::settings::{REPOSITORIES, Seconds, Settings, UPSTREAMS};
 use crate::world::{State, World};
 
 const ROUNDS_OF_NAMES: usize = 4;
+/// In each round, for each [`Base`].
+const PULLS_BY_NAME: usize = 6;
 const V4: &str = "v4/virtual_registries/container";
 
 /// Runs a plan against a cluster whose gateways reach the registries of `world`.
@@ -31,8 +33,9 @@ pub async fn play(plan: &Plan, world: &World, cluster: &impl Cluster) -> io::Res
     let settings = plan.settings.clone();
     let mut operator = Operator { world, connections, settings, ids: Vec::new(), calls: 0 };
     let registries = operator.set_up().await?;
+    let addresses = [0, 1].map(|at| [Base::Number, Base::Prefix].map(|base| base.path(at, &registries[at])));
     let clients =
-        plan.clients.iter().map(|client| client::run(client, world, cluster, &registries[client.virtual_registry]));
+        plan.clients.iter().map(|client| client::run(client, world, cluster, &addresses[client.virtual_registry]));
     let changes = async {
         for (at, upstream, change) in &plan.changes {
             world.wait_until(*at).await;
@@ -60,10 +63,11 @@ struct Operator<'a, C> {
 }
 
 impl<C: Cluster> Operator<'_, C> {
-    /// Creates the virtual registries, and returns their addresses.
-    async fn set_up(&mut self) -> io::Result<[Addresses; 2]> {
+    /// Sets up the virtual registries, and returns their IDs. The first is that of the first start, which mirrors use.
+    async fn set_up(&mut self) -> io::Result<[Value; 2]> {
+        let first = json!(1);
+        self.call("PUT", &format!("v1/registries/{first}/upstreams"), json!({ "upstream_ids": [] })).await?;
         let path = "v4/groups/default/-/virtual_registries/container/registries";
-        let first = self.call("POST", path, json!({ "name": "first" })).await?["id"].take();
         let second = self.call("POST", path, json!({ "name": "second" })).await?["id"].take();
         self.call("PATCH", &format!("v1/registries/{first}"), json!({ "official_images": true })).await?;
         for upstream in self.settings.upstreams.clone() {
@@ -84,16 +88,47 @@ impl<C: Cluster> Operator<'_, C> {
         }
         // The other gateway learns of the last change meanwhile.
         self.world.wait_until(self.world.now() + 1.0).await;
-        let addresses = |(id, prefix)| {
-            [format!("/v2/virtual_registries/container/{id}"), format!("/v2/{prefix}"), format!("/{prefix}/v2")]
-        };
-        Ok([(first, "default_first"), (second, "default_second")].map(addresses))
+        Ok([first, second])
     }
 
-    /// See [`crate::names`]. Returns the pulls that have succeeded.
+    /// Adds the hostile upstream to both virtual registries, at random positions. Returns its index and its layer, each
+    /// with the path that requests it by digest.
+    async fn add_hostile(
+        &mut self,
+        registries: &[Value; 2],
+        is_host_only: bool,
+        random: &mut StdRng,
+    ) -> io::Result<[(usize, String); 2]> {
+        let (url, objects) = {
+            let State { registries: all, catalog, history } = &mut *self.world.state();
+            let product =
+                Product { sign_in: SignIn::Open, budget: None, redirects: false, quirk: None, ..history.products[0] };
+            let mut registry = Registry::new(self.world.port, all.len(), HOSTILE, product);
+            let platform = catalog.image(SMALL_LAYER);
+            registry.under_every_name = Some(platform);
+            let url = registry.url.clone();
+            all.push(registry);
+            let index = catalog.index(vec![platform]);
+            let layer = *catalog.objects[platform].children.last().expect("an image has layers");
+            let path = |object: usize, kind: &str| (object, format!("{kind}/{}", catalog.objects[object].digest));
+            (url, [path(index, "manifests"), path(layer, "blobs")])
+        };
+        let fields = json!({
+            "group_id": 1, "name": "hostile", "url": url, "stands_for": HOSTS[HOSTILE], "host_only": is_host_only,
+        });
+        let hostile = self.call("POST", "v1/upstreams", fields).await?["id"].take();
+        for (registry, order) in registries.iter().zip(self.settings.orders.clone()) {
+            let mut ids: Vec<Value> = order.iter().map(|upstream| self.ids[*upstream].0.clone()).collect();
+            ids.insert(random.random_range(..=order.len()), hostile.clone());
+            self.call("PUT", &format!("v1/registries/{registry}/upstreams"), json!({ "upstream_ids": ids })).await?;
+        }
+        Ok(objects)
+    }
+
+    /// See [`crate::names`].
     async fn try_names(
         &mut self,
-        registries: &[Addresses; 2],
+        registries: &[Value; 2],
         before: &History,
         random: &mut StdRng,
     ) -> io::Result<Vec<NamedPull>> {
@@ -102,8 +137,11 @@ impl<C: Cluster> Operator<'_, C> {
             self.call("POST", "v1/tokens", json!({ "name": "other", "group_id": group, "role": "maintainer" })).await?;
         for upstream in 0..UPSTREAMS {
             self.make(upstream, Change::Registry(RegistryChange::Disturb(None))).await?;
-            self.make(upstream, Change::Registry(RegistryChange::Push((REPOSITORIES[1], 1)))).await?;
+            self.make(upstream, Change::Registry(RegistryChange::Push((OFFICIAL, 1)))).await?;
         }
+        let is_hostile_host_only = random.random_bool(0.5);
+        let [(index, of_index), (layer, of_layer)] = self.add_hostile(registries, is_hostile_host_only, random).await?;
+        let objects = ["manifests/v1", "manifests/v1", "manifests/v1", "manifests/v1", &*of_index, &*of_layer];
         let mut pulls = Vec::new();
         for _ in 0..ROUNDS_OF_NAMES {
             let image = Some(pick(random, &REPOSITORIES));
@@ -111,29 +149,32 @@ impl<C: Cluster> Operator<'_, C> {
                 .await?;
             // The gateway that has made a change applies it at once.
             let gateway = self.calls % GATEWAYS;
-            for spelling in spellings() {
-                let (virtual_registry, is_of_other_group) = (pick(random, &[0, 0, 1]), random.random_bool(0.2));
+            for base in Base::ALL.repeat(PULLS_BY_NAME) {
+                let (spelling, is_of_other_group) = (Spelling::random(random, base), random.random_bool(0.1));
                 let token = other["token"].as_str().filter(|_| is_of_other_group).unwrap_or(ADMIN_TOKEN);
-                let uri = format!(
-                    "{}/{}/manifests/v1",
-                    pick(random, &registries[virtual_registry].each_ref()),
-                    spelling.text
-                );
-                let request = Request::get(uri).header("authorization", format!("Bearer {token}"));
+                let uri = spelling.uri(&registries[spelling.virtual_registry], pick(random, &objects));
+                let request = Request::get(uri.as_str()).header("authorization", format!("Bearer {token}"));
                 let response = self.connections.send(gateway, request, String::new()).await?;
-                let state = self.world.state();
-                let Some(image) = state.catalog.find(header(response.headers(), "docker-content-digest")) else {
-                    continue;
-                };
-                let mut statements = before.statements.iter().chain(&state.history.statements);
-                let delivery = statements.find(|said| {
-                    matches!(said.target, Some(Target::Tag(_))) && said.meaning == Meaning::Here(vec![image])
+                let served = self.world.state().catalog.find(header(response.headers(), "docker-content-digest"));
+                let source = response.status().is_success().then(|| match served {
+                    Some(object) if object == index || object == layer => Source::Hostile,
+                    _ => served.and_then(|image| self.source(image, before)).unwrap_or(Source::Unknown),
                 });
-                let (source, settings) = (delivery.map(|said| said.registry), self.settings.clone());
-                pulls.push(NamedPull { spelling, virtual_registry, is_of_other_group, source, settings });
+                let settings = self.settings.clone();
+                pulls.push(NamedPull { spelling, uri, is_of_other_group, source, settings, is_hostile_host_only });
             }
         }
         Ok(pulls)
+    }
+
+    /// The upstream and the repository that have delivered an image for a tag.
+    fn source(&self, image: usize, before: &History) -> Option<Source> {
+        let state = self.world.state();
+        let mut statements = before.statements.iter().chain(&state.history.statements);
+        let said = statements
+            .find(|said| matches!(said.target, Some(Target::Tag(_))) && said.meaning == Meaning::Here(vec![image]))?;
+        let upstream = self.settings.upstreams.iter().find(|upstream| upstream.registry == said.registry)?;
+        Some(Source::Upstream(upstream.number, said.repository?))
     }
 
     async fn make(&mut self, upstream: usize, change: Change) -> io::Result<()> {

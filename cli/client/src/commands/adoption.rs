@@ -8,10 +8,10 @@ use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::aligned;
 use roadstead_proto::text::{count, counted, percent};
 
-use crate::error::ClientError;
+use crate::error::Result;
 use crate::find::number;
 use crate::names::Names;
-use crate::output::{CommandOutput, INCOMPLETE, cell, image, optional, table, time};
+use crate::output::{CommandOutput, INCOMPLETE, cell, image, joined, table, time};
 
 pub(crate) const LONG_ABOUT: &str = "\
 Show how many pulls use hardened images, and which teams and images are left.
@@ -26,23 +26,19 @@ pub struct Flags {
     #[arg(long, value_name = "NUMBER", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..))]
     weeks: u32,
     /// Only the pulls of this group, by its number or path
-    #[arg(long, value_name = "GROUP", conflicts_with = "registry")]
-    group: Option<String>,
+    #[arg(long, conflicts_with = "registry")]
+    group: Option<GroupName>,
     /// Only the pulls from this registry, by number or name
-    #[arg(long, value_name = "REGISTRY")]
+    #[arg(long)]
     registry: Option<String>,
     /// Most teams and images to list
     #[arg(long, value_name = "NUMBER", default_value_t = 20)]
     limit: usize,
 }
 
-pub async fn run(api: &Api, flags: Flags) -> Result<CommandOutput, ClientError> {
-    let registry_id = match &flags.registry {
-        Some(registry) => Some(number::<FullRegistry>(api, registry).await?),
-        None => None,
-    };
-    let group_id = flags.group.as_deref().map(GroupName::from);
-    let query = AdoptionQuery { weeks: Some(flags.weeks.into()), group_id, registry_id, format: None };
+pub async fn run(api: &Api, flags: Flags) -> Result {
+    let registry_id = number::<FullRegistry>(api, flags.registry).await?;
+    let query = AdoptionQuery { weeks: Some(flags.weeks.into()), group_id: flags.group, registry_id, format: None };
     let adoption = api.call("show the adoption of hardened images", v1::SHOW_ADOPTION.fields(&query)).await?;
     let names = Names::load(api).await?;
     Ok(CommandOutput::new(adoption_text(&adoption, &names, flags.limit), adoption.into_json()))
@@ -71,19 +67,13 @@ fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
     let has_registries = adoption.images.windows(2).any(|pair| pair[0].registry_id != pair[1].registry_id);
     let in_registry = |name, id| if has_registries { format!("{name} in {}", names.registry(id)) } else { name };
     let images = adoption.images.iter().map(|one| {
-        let counterpart = &one.counterpart;
         let mut teams: Vec<String> = one.teams.iter().take(3).map(cell).collect();
         if one.teams.len() > 3 {
             teams.push(format!("and {} more", one.teams.len() - 3));
         }
         vec![
-            in_registry(image(&one.image, one.tag.as_deref()), one.registry_id),
-            format!(
-                "{} at {}{}",
-                image(&counterpart.image, Some(&counterpart.tag)),
-                names.upstream(counterpart.upstream_id),
-                if counterpart.is_newer { " (newer)" } else { "" },
-            ),
+            in_registry(image(&one.name, one.tag.as_deref()), one.registry_id),
+            cell(one.counterpart.tagged()) + if one.counterpart.is_newer { " (newer)" } else { "" },
             count(one.pulls),
             count(one.refused),
             time(&one.last_pulled_at),
@@ -109,7 +99,7 @@ fn rules(image: &ReplaceableImage) -> String {
         let some = (teams.len() > 1).then(|| format!(" for {}", counted(of_rule.len() as u64, "team")));
         Some(format!("{}{}", rule.as_ref()?, some.unwrap_or_default()))
     };
-    optional(teams.iter().filter_map(described).reduce(|first, next| format!("{first}, {next}")).as_ref())
+    joined(teams.iter().filter_map(described))
 }
 
 fn summary(adoption: &Adoption) -> String {

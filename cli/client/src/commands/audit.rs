@@ -11,7 +11,7 @@ use roadstead_proto::limits::AUDIT_RECORDS_MAX;
 use serde_json::json;
 
 use super::usage::FilterFlags;
-use crate::error::ClientError;
+use crate::error::Result;
 use crate::output::{Column, CommandOutput, cell, rows, seconds, short_image};
 
 pub(crate) const LONG_ABOUT: &str = "\
@@ -27,13 +27,13 @@ Examples:
 #[derive(Debug, clap::Args)]
 pub struct Flags {
     /// Only pulls, or only changes
-    #[arg(long, value_name = "KIND", value_parser = named(RecordKind::ALL, RecordKind::name))]
+    #[arg(long, value_parser = named(RecordKind::ALL, RecordKind::name))]
     kind: Option<RecordKind>,
     /// Only pulls that failed; with `--kind change`, only changes that failed
     #[arg(long)]
     failed: bool,
     /// Only pulls of this image: a part of its name, or a pattern with *
-    #[arg(long, value_name = "IMAGE")]
+    #[arg(long)]
     image: Option<String>,
     /// Only this token, job or person, by a part of its name; or a team, as team:NAME
     #[arg(long, value_name = "NAME")]
@@ -55,8 +55,8 @@ const COLUMNS: [Column<AuditRow>; 4] = [
 fn what(row: &AuditRow) -> String {
     let mut lines = vec![cell(row.what())];
     if let Some(pull) = row.pulls().next() {
-        let by_digest = format!("{}@{}", pull.image, pull.reference);
-        lines[0] = lines[0].replace(&by_digest, &short_image(&pull.image, &pull.reference));
+        let by_digest = format!("{}@{}", pull.shown_name(), pull.reference);
+        lines[0] = lines[0].replace(&by_digest, &short_image(pull.shown_name(), &pull.reference));
     }
     lines.extend(row.details().iter().map(|detail| format!("  {}", cell(detail))));
     if row.is_unverified() {
@@ -65,7 +65,7 @@ fn what(row: &AuditRow) -> String {
     lines.join("\n")
 }
 
-pub async fn run(api: &Api, flags: Flags) -> Result<CommandOutput, ClientError> {
+pub async fn run(api: &Api, flags: Flags) -> Result {
     let Flags { kind, failed, image, principal, filter, limit } = flags;
     let TrafficFilter { from, to, group_id, registry_id, upstream_id } = filter.resolve(api).await?;
     // The `error` filter is a substring match, so an empty string selects all records that have an error.
@@ -82,7 +82,7 @@ pub async fn run(api: &Api, flags: Flags) -> Result<CommandOutput, ClientError> 
 
 /// Reads the newest `limit` rows of the audit log. If older records may exist, also returns the time to pass as `--to`
 /// in order to read them.
-async fn read(api: &Api, mut query: AuditQuery, limit: usize) -> Result<(Vec<AuditRow>, Option<String>), ClientError> {
+async fn read(api: &Api, mut query: AuditQuery, limit: usize) -> Result<(Vec<AuditRow>, Option<String>)> {
     // Returns the `to` time with which a query includes `record`. `to` is exclusive, so this is the record's time plus
     // 1 ms.
     let including = |record: &Record| Some(Time::from(record.time()?.after(Duration::from_millis(1))).to_string());

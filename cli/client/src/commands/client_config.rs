@@ -5,7 +5,7 @@ use roadstead_cli_common::api::Api;
 use roadstead_cli_common::exit::progress;
 use serde_json::json;
 
-use crate::error::ClientError;
+use crate::error::Result;
 use crate::find;
 use crate::output::CommandOutput;
 use crate::runtimes::{Address, ConfigurationSnippet, Runtime};
@@ -19,10 +19,10 @@ of the registry.";
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
-    #[arg(value_enum, value_name = "CLIENT")]
+    #[arg(value_enum)]
     client: ConfiguredClient,
     /// The registry that the client uses, by number or name [default: number 1, or the only one that the token can read]
-    #[arg(long, value_name = "REGISTRY")]
+    #[arg(long)]
     registry: Option<String>,
 }
 
@@ -64,10 +64,9 @@ impl ConfiguredClient {
             }
             Self::Kaniko => {
                 let http = if *plain { format!("--insecure-registry={host}\n") } else { String::new() };
-                (
-                    "the arguments of /kaniko/executor",
-                    format!("--registry-map=index.docker.io={prefix}\n--skip-default-registry-fallback\n{http}"),
-                )
+                // kaniko sends no `ns`, so the name must contain the host.
+                let map = format!("--registry-map=index.docker.io={prefix}/docker.io");
+                ("the arguments of /kaniko/executor", format!("{map}\n--skip-default-registry-fallback\n{http}"))
             }
         };
         ConfigurationSnippet { path, content }
@@ -116,20 +115,19 @@ impl ConfiguredClient {
     }
 }
 
-pub async fn run(api: &Api, flags: Flags) -> Result<CommandOutput, ClientError> {
+pub async fn run(api: &Api, flags: Flags) -> Result {
     // The printed configuration needs the registry's path prefix. Asking the server for it requires an API token. If
     // there is no token and the registry is given by ID, the prefix is derived from that ID.
     let address = match flags.registry.as_deref().map_or(Ok(1), str::parse) {
         Ok(number) if !api.has_token() => Address::of(api.address(), number),
         _ => Address::of_registry(api.address(), &*find::registry(api, flags.registry.as_deref()).await?),
     };
-    let ConfigurationSnippet { path, content } = flags.client.configuration(&address);
+    let snippet = flags.client.configuration(&address);
     for line in flags.client.advice(&address, api.has_private_authority()) {
         progress(format_args!("{line}"));
     }
-    progress(format_args!("For {path}:"));
-    let json = json!({"path": path, "content": content});
-    Ok(CommandOutput::new(content, json))
+    progress(format_args!("For {}:", snippet.path));
+    Ok(CommandOutput::new(&snippet.content, json!(snippet)))
 }
 
 #[cfg(test)]
@@ -146,7 +144,7 @@ mod tests {
             let content = client.configuration(&address).content;
             let has_no_fallback = [
                 "server = \"https://roadstead.example/all\"",
-                "prefix = \"docker.io\"\nlocation = \"roadstead.example/all\"",
+                "prefix = \"docker.io\"\nlocation = \"roadstead.example/all/docker.io\"",
                 "--skip-default-registry-fallback",
             ]
             .iter()

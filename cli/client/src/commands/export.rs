@@ -6,13 +6,13 @@ use serde_json::json;
 
 use super::apply::render;
 use super::apply::server_state::ServerState;
-use crate::error::{ClientError, FindError};
+use crate::error::{FindError, Result};
 use crate::output::CommandOutput;
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
     /// Only this group, by number or path
-    #[arg(long, value_name = "GROUP")]
+    #[arg(long)]
     group: Option<String>,
     /// The language of the file
     #[arg(long, value_enum, default_value_t)]
@@ -21,21 +21,21 @@ pub struct Flags {
 
 #[derive(Debug, Clone, Copy, Default, clap::ValueEnum)]
 enum FileFormat {
-    /// Registries and upstreams, for `roadstead apply`
+    /// Registries, upstreams and rules, for `roadstead apply`
     #[default]
     Toml,
     /// All objects, with import blocks, for the provider of `roadstead terraform-provider install`
     Terraform,
 }
 
-pub async fn run(api: &Api, flags: &Flags) -> Result<CommandOutput, ClientError> {
+pub async fn run(api: &Api, flags: &Flags) -> Result {
     let actual = ServerState::fetch(api).await?;
     let group = match &flags.group {
         None => None,
         Some(name) => {
             let advice = "; see `roadstead group list`".to_owned();
             let absent = || FindError::Absent { kind: "group", name: shown(name), advice };
-            let exists = |id: &u64| actual.has_group(*id);
+            let exists = |id: &u64| actual.groups.iter().any(|group| group.id == *id);
             Some(actual.group(name).filter(exists).ok_or_else(absent)?)
         }
     };

@@ -8,7 +8,7 @@ use roadstead_proto::configuration::registry::{GroupError, GroupRef};
 use roadstead_proto::text::shell_word;
 use serde_json::json;
 
-use crate::error::ClientError;
+use crate::error::Result;
 use crate::find::identify;
 use crate::names::Names;
 use crate::output::{Column, CommandOutput, cell, time};
@@ -39,7 +39,7 @@ pub enum Command {
     },
 }
 
-pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientError> {
+pub async fn run(api: &Api, command: Command) -> Result {
     match command {
         Command::List => {
             Ok(CommandOutput::list(&COLUMNS, api.list("list groups", v1::LIST_GROUPS).await?, "No groups."))
@@ -54,7 +54,7 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
 }
 
 /// Creates the group together with its first registry, in one request.
-async fn create(api: &Api, path: &str, registry: Option<String>) -> Result<CommandOutput, ClientError> {
+async fn create(api: &Api, path: &str, registry: Option<String>) -> Result {
     let action = format!("create group `{}`", shown(path));
     let refused = |reason: &str| ApiError::Refused { action: action.clone(), reason: reason.to_owned() };
     if path.parse::<GroupRef>().is_err() {

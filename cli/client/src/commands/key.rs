@@ -7,7 +7,7 @@ use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::image::digest::encode_hex;
 use serde_json::json;
 
-use crate::error::ClientError;
+use crate::error::{ClientError, Result};
 use crate::output::{Column, CommandOutput, cell, time, time_or, yes_or_no};
 
 /// Length of the key that encrypts stored passwords, which is an AES-256 key.
@@ -32,7 +32,7 @@ pub enum Command {
     },
 }
 
-pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientError> {
+pub async fn run(api: &Api, command: Command) -> Result {
     Ok(match command {
         Command::New => {
             let mut bytes = [0; SECRET_KEY_BYTES];

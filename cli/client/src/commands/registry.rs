@@ -7,7 +7,7 @@ use roadstead_proto::text::shell_word;
 use serde_json::json;
 
 use super::upstream::in_lookup_order;
-use crate::error::{ClientError, InputError};
+use crate::error::{InputError, Result};
 use crate::find::{Identified, Named as _, find, identify};
 use crate::names::{NamedColumn, Names};
 use crate::output::{CommandOutput, cell, optional, time};
@@ -17,8 +17,8 @@ pub enum Command {
     /// List virtual registries
     List {
         /// Only those of this group, by its number or path
-        #[arg(long, value_name = "GROUP")]
-        group: Option<String>,
+        #[arg(long)]
+        group: Option<GroupName>,
     },
     /// Create a virtual registry
     #[command(alias = "add")]
@@ -26,8 +26,8 @@ pub enum Command {
         /// Its name, unique in its group
         name: String,
         /// Its group, by number or path; an admin's token creates a missing one [default: the token's group]
-        #[arg(long, value_name = "GROUP")]
-        group: Option<String>,
+        #[arg(long)]
+        group: Option<GroupName>,
         #[command(flatten)]
         settings: Settings,
     },
@@ -83,10 +83,10 @@ pub struct Settings {
     open_shared_upstreams: bool,
 }
 
-pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientError> {
+pub async fn run(api: &Api, command: Command) -> Result {
     Ok(match command {
         Command::List { group } => {
-            let query = GroupQuery { group_id: group.as_deref().map(GroupName::from) };
+            let query = GroupQuery { group_id: group };
             let all = api.list("list registries", v1::LIST_REGISTRIES.fields(&query)).await?;
             CommandOutput::list(
                 &Names::of_groups(api).await?.columns(LIST_COLUMNS),
@@ -96,7 +96,7 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
         }
         Command::Create { name, group, settings } => {
             let group = match group {
-                Some(group) => GroupName::from(&*group),
+                Some(group) => group,
                 None => GroupName::Id(api.call("find the token's group", v1::WHOAMI).await?.group_id),
             };
             let fields = RegistryFields { name: Some(name), description: settings.description.clone() };
@@ -158,16 +158,11 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
 
 /// Sends the registry settings that exist only in Roadstead's own API (`/api/v1`), not in the GitLab-compatible one
 /// (`/api/v4`). Returns the registry with all its fields.
-async fn with_settings(
-    api: &Api,
-    registry: &Identified,
-    settings: &Settings,
-) -> Result<Received<FullRegistry>, ClientError> {
+async fn with_settings(api: &Api, registry: &Identified, settings: &Settings) -> Result<Received<FullRegistry>> {
     let fields = FullRegistryFields {
         anonymous_pull: settings.anonymous_pull,
         prefix: settings.prefix.clone(),
         official_images: settings.official_images,
-        rules: None,
         open_shared_upstreams: settings.open_shared_upstreams.then_some(true),
     };
     if fields == FullRegistryFields::default() {
@@ -182,7 +177,7 @@ const COLUMNS: [NamedColumn<FullRegistry>; 8] = [
     ("ID", |registry, _| cell(registry.common.id)),
     ("GROUP", |registry, names| names.group(registry.common.group_id)),
     ("NAME", |registry, _| cell(&registry.common.name)),
-    ("UPSTREAMS", |registry, _| registry.registry_upstreams.len().to_string()),
+    ("UPSTREAMS", |registry, _| cell(registry.registry_upstreams.len())),
     ("TOKEN", |registry, _| cell(if registry.needs_token { "needed" } else { "not needed" })),
     ("PREFIX", |registry, names| names.pull_prefix(registry)),
     ("DESCRIPTION", |registry, _| optional(registry.common.description.as_ref())),

@@ -1,59 +1,66 @@
-//! `roadstead rule`: lists, adds, removes and tries out a virtual registry's rules. A rule can warn about an image,
+//! `roadstead rule`: lists, adds, edits, removes and tries out the rules of a group. A rule can warn about an image,
 //! replace it, refuse it or delay it.
+
+use std::collections::BTreeSet;
 
 use std::fmt::Write as _;
 
-use roadstead_api::{Effect, MIRRORS_GO_PAST, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1};
+use roadstead_api::{Effect, GroupName, MIRRORS_GO_PAST, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::configuration::rule as domain;
-use roadstead_proto::text::{count, counted};
+use roadstead_proto::text::count;
 
-use crate::error::ClientError;
+use crate::error::{ClientError, Result};
 use crate::find::{self, Named as _};
-use crate::output::{CommandOutput, INCOMPLETE, cell, image, optional, table, time};
+use crate::output::{CommandOutput, INCOMPLETE, cell, image, table, time};
 use crate::shared_upstreams::own_upstream;
 use roadstead_cli_common::text_forms::aligned;
 
-pub(crate) const LONG_ABOUT: &str = "\
-Add, list, remove and try the rules of a registry.
+const ADD_ABOUT: &str = "\
+Add a rule, and show which past pulls it would have applied to
 
-  warn IMAGE[:TAG]                        serve it with a warning
-  replace IMAGE[:TAG] with IMAGE[:TAG]    answer its tags with another image
-  deny IMAGE[:TAG]                        refuse it
-  allow IMAGE[:TAG]                       make an exception to these three
-  cooldown IMAGE[:TAG] DELAY [strict]     hold new digests of its tags, such as for 3d
-  pin IMAGE:TAG to DIGEST                 see `roadstead tag pin`
-  release IMAGE@DIGEST                    see `roadstead tag release`
+  warn python:3.9                                  serve it with a warning
+  replace python:3.13 with dhi.io/python:3.13      answer the tag with another image
+  replace bitnami/** with bitnamilegacy/**         keep the rest of the name, and the tag
+  deny quay.io/**                                  refuse it
+  allow quay.io/prometheus/*                       make an exception to these three
+  cooldown ** 3d                                   hold new digests of tags; `3d strict` holds new tags too
+  pin python:3.13 to sha256:…                      see `roadstead tag pin`
+  release python@sha256:…                          see `roadstead tag release`
 
-Each may be followed by `from DATE`, `until DATE` and `for TEAM, …`. Before its date, a rule only warns.
+A rule holds in all registries of the group. It may end with `in REGISTRY`, `from DATE`, `until DATE` and `for TEAM, …`:
 
-An image is a repository without a host; the official images of Docker Hub are below library/. In patterns, * matches any characters
-except for slashes, and ** matches any characters. The most specific rule that matches decides.
+  roadstead rule add 'deny node:16 in ci from 2027-01-15 for shop'
 
-  roadstead rule add 'replace library/python:3.13 with python:3.13 from 2027-01-15 for shop'
-  roadstead rule add 'cooldown ** 3d'
-
-`roadstead upstream rules` sets the rules of an upstream, which decide whether that upstream is asked.";
+Before its date, a rule only warns. A short name is completed if it has one meaning: python becomes docker.io/library/python.
+* matches within a path segment, and ** matches anything. The most specific rule that matches decides.";
 
 /// To preview the effect of a new rule, it is tried on the pulls of this many past days.
 const TRIAL_DAYS: u32 = 28;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// List the rules
-    List(InRegistry),
+    /// List the rules and pins
+    List(Scope),
     /// Add a rule, and show which past pulls it would have applied to
+    #[command(long_about = ADD_ABOUT)]
     Add {
         /// The rule, such as 'replace bitnami/** with bitnamilegacy/**'
         rule: domain::Rule,
-        /// Why the rule exists; clients read it
-        #[arg(long, value_name = "TEXT")]
-        reason: Option<domain::Note>,
-        /// The image that a warning or a refusal recommends
-        #[arg(long, value_name = "IMAGE")]
-        instead: Option<domain::Note>,
         #[command(flatten)]
-        registry: InRegistry,
+        fields: Fields,
+    },
+    /// Change a rule, or turn a warning into a replacement
+    Edit {
+        /// Its text, or its number in the list
+        rule: String,
+        /// Its new text [default: unchanged]
+        new: Option<domain::Rule>,
+        /// Serve the image that the rule recommends
+        #[arg(long, conflicts_with = "new")]
+        replace: bool,
+        #[command(flatten)]
+        fields: Fields,
     },
     /// Remove a rule
     #[command(alias = "delete")]
@@ -61,15 +68,15 @@ pub enum Command {
         /// Its text, or its number in the list
         rule: String,
         #[command(flatten)]
-        registry: InRegistry,
+        scope: Scope,
     },
     /// Show which past pulls an additional rule would have applied to; changes nothing
     #[command(allow_missing_positional = true)]
     Try {
-        /// An upstream, by number or name, to try the rule there and not at a registry
-        #[arg(conflicts_with = "registry")]
+        /// An upstream, by number or name, to try the rule there and not in the group
+        #[arg(conflicts_with_all = ["registry", "group"])]
         upstream: Option<String>,
-        /// The rule, such as 'deny library/python for shop'
+        /// The rule, such as 'deny python for shop'
         rule: domain::Rule,
         /// How many days to cover, up to today
         #[arg(long, value_name = "NUMBER", default_value_t = TRIAL_DAYS, value_parser = clap::value_parser!(u32).range(1..))]
@@ -78,64 +85,138 @@ pub enum Command {
         #[arg(long, value_name = "NUMBER", default_value_t = 20)]
         limit: usize,
         #[command(flatten)]
-        registry: InRegistry,
+        scope: Scope,
     },
 }
 
 #[derive(Debug, clap::Args)]
-pub struct InRegistry {
-    /// The registry, by number or name [default: number 1, or the only one that the token sees]
-    #[arg(long, value_name = "REGISTRY")]
+pub struct Fields {
+    /// Why the rule exists; clients read it
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<domain::Note>,
+    /// The image that a warning or a refusal recommends
+    #[arg(long, value_name = "IMAGE")]
+    instead: Option<domain::Note>,
+    /// Accept a missing replacement or digest, a host without an upstream, or a team that has not pulled
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Scope {
+    /// The group, by number or path [default: that of the default registry]
+    #[arg(long, conflicts_with = "registry")]
+    group: Option<GroupName>,
+    /// Only this registry, by number or name; the same as `in REGISTRY`
+    #[arg(long)]
     registry: Option<String>,
 }
 
-pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientError> {
-    let selected = async |InRegistry { registry }| find::registry(api, registry.as_deref()).await;
-    let try_at = async |registry: u64, rule: &domain::Rule, days: u32| {
+/// The group that a command acts on, with its rules.
+struct Group<'a> {
+    api: &'a Api,
+    name: GroupName,
+    /// The registry that `--registry` narrows a rule to.
+    registry: Option<String>,
+    rules: Received<Vec<Rule>>,
+}
+
+impl<'a> Group<'a> {
+    async fn load(api: &'a Api, scope: Scope) -> Result<Self> {
+        let (name, registry) = match scope.group {
+            Some(group) => (group, None),
+            None => {
+                let registry = find::registry(api, scope.registry.as_deref()).await?;
+                (GroupName::Id(registry.group()), scope.registry.map(|_| registry.name().to_owned()))
+            }
+        };
+        let rules = api.call("list the rules", v1::LIST_GROUP_RULES.id(name.clone())).await?;
+        Ok(Self { api, name, registry, rules })
+    }
+
+    /// Tries a rule, and returns it with full names.
+    async fn try_rule(&self, rule: domain::Rule, days: u32) -> Result<(domain::Rule, Received<RuleTrial>)> {
+        let rule = domain::Rule { registry: rule.registry.or(self.registry.clone()), ..rule };
         let query = RuleTrialQuery { rule: rule.to_string(), days: Some(days.into()) };
-        api.call("try the rule", v1::TRY_REGISTRY_RULE.id(registry).fields(&query)).await
-    };
+        let trial = self.api.call("check the rule", v1::TRY_GROUP_RULE.id(self.name.clone()).fields(&query)).await?;
+        Ok((trial.completed(rule), trial))
+    }
+
+    /// Finds a rule by its number, or by its text, which may have short names.
+    async fn find(&self, text: &str) -> Result<domain::Rule> {
+        let mut rules = self.rules.iter().filter_map(|rule| rule.to_domain().ok());
+        let found = match (text.parse::<usize>(), text.parse()) {
+            (Ok(number), _) => rules.nth(number.wrapping_sub(1)),
+            (_, Ok(rule)) => {
+                let full = self.try_rule(rule, 1).await?.0.to_string();
+                rules.find(|rule| rule.to_string() == full)
+            }
+            _ => None,
+        };
+        found.ok_or_else(|| ClientError::NoRule(cell(text)))
+    }
+
+    /// Adds a rule, in place of `edited` if that is given.
+    async fn add(&self, rule: domain::Rule, edited: Option<&domain::Rule>, yes: bool) -> Result {
+        let (rule, trial) = self.try_rule(rule, TRIAL_DAYS).await?;
+        if !yes && !trial.doubts.is_empty() {
+            return Err(ClientError::DoubtfulRule(cell(trial.doubts.join(" "))));
+        }
+        let remove = Vec::from_iter(edited.map(ToString::to_string));
+        let displaced = Rule::displaced(&self.rules, &rule).map(ToString::to_string);
+        let former: BTreeSet<_> = remove.iter().chain(&displaced).map(cell).collect();
+        let former = Vec::from_iter(former).join("` and `");
+        let former = if former.is_empty() { former } else { format!(" in place of `{former}`") };
+        let add = vec![Rule::from(&rule)];
+        let rules = change(self.api, self.name.clone(), RuleChange { add, remove, ..RuleChange::default() }).await?;
+        let scope = if rule.registry.is_none() { " It holds in all registries of the group." } else { "" };
+        let text = format!("{}\nThe rule was added{former}.{scope}\n{}", list(&rules, None), summary(&trial, &rule));
+        Ok(CommandOutput::new(text, rules.into_json()))
+    }
+}
+
+pub async fn run(api: &Api, command: Command) -> Result {
     Ok(match command {
-        Command::List(registry) => {
-            let registry = selected(registry).await?;
-            CommandOutput::new(list(&registry.rules), registry.into_json()["rules"].take())
+        Command::List(scope) => {
+            let group = Group::load(api, scope).await?;
+            CommandOutput::new(list(&group.rules, group.registry.as_deref()), group.rules.into_json())
         }
-        Command::Add { rule, reason, instead, registry } => {
-            let registry = selected(registry).await?;
-            let id = registry.id();
+        Command::Add { rule, fields: Fields { reason, instead, yes, scope } } => {
             let rule = domain::Rule { reason, instead: rule.instead.or(instead), ..rule };
-            let former =
-                Rule::displaced(&registry.rules, &rule).map(|former| format!(" in place of `{}`", cell(former)));
-            let rules = change(api, id, RuleChange { add: vec![Rule::from(&rule)], remove: Vec::new() }).await?;
-            let trial =
-                try_at(id, &rule, TRIAL_DAYS).await.map(|trial| summary(&trial, &rule, true)).unwrap_or_default();
-            let added =
-                format!("The rule was added to registry `{}`{}.", cell(registry.name()), former.unwrap_or_default());
-            let warning = unserved_host(&rule, &registry.mirrors).map(|host| {
-                format!(
-                    "Warning: the registry has no upstream for {}, so the replacement cannot be pulled.\n",
-                    cell(host)
-                )
-            });
-            let text = format!("{}\n{added}\n{trial}{}", list(&rules), warning.unwrap_or_default());
-            CommandOutput::new(text, rules.into_json())
+            Group::load(api, scope).await?.add(rule, None, yes).await?
         }
-        Command::Remove { rule, registry } => {
-            let registry = selected(registry).await?;
-            let text = match rule.parse::<usize>() {
-                Ok(number) => {
-                    registry.rules.get(number.wrapping_sub(1)).ok_or(ClientError::NoRule(number))?.to_string()
-                }
-                Err(_) => rule,
-            };
+        Command::Edit { rule, new, replace, fields: Fields { reason, instead, yes, scope } } => {
+            let group = Group::load(api, scope).await?;
+            let old = group.find(&rule).await?;
+            let mut rule = new.clone().unwrap_or_else(|| old.clone());
+            rule.instead = new.and_then(|new| new.instead).or(instead);
+            rule.reason = reason;
+            // The messages stay only with the same image.
+            if old.image.as_str().ends_with(rule.image.as_str()) {
+                rule.reason = rule.reason.or(old.reason.clone());
+                rule.instead = rule.instead.or(old.instead.clone());
+            }
+            if replace {
+                rule.instead.as_ref().ok_or(ClientError::NoReplacement)?;
+                rule.effect = domain::Effect::Replace;
+            }
+            group.add(rule, Some(&old), yes).await?
+        }
+        Command::Remove { rule, scope } => {
+            let group = Group::load(api, scope).await?;
+            let text = group.find(&rule).await?.to_string();
             let removed = format!("Removed: {}\n", cell(&text));
-            let rules = change(api, registry.id(), RuleChange { add: Vec::new(), remove: vec![text] }).await?;
+            let rules = change(api, group.name, RuleChange { remove: vec![text], ..RuleChange::default() }).await?;
             CommandOutput::new(removed, rules.into_json())
         }
-        Command::Try { upstream: None, rule, days, limit, registry } => {
-            let trial = try_at(selected(registry).await?.id(), &rule, days).await?;
-            let text = summary(&trial, &rule, true) + &accounts(&trial, limit);
-            CommandOutput::new(text + "\nNothing was changed. `roadstead rule add` adds the rule.\n", trial.into_json())
+        Command::Try { upstream: None, rule, days, limit, scope } => {
+            let (rule, trial) = Group::load(api, scope).await?.try_rule(rule, days).await?;
+            let doubts: String = trial.doubts.iter().map(|doubt| format!("Warning: {}\n", cell(doubt))).collect();
+            let text = format!("{}{doubts}{}", summary(&trial, &rule), accounts(&trial, limit));
+            let end = format!("\nNothing was changed. `roadstead rule add` adds the rule: {}\n", cell(&rule));
+            CommandOutput::new(text + &end, trial.into_json())
         }
         Command::Try { upstream: Some(upstream), rule, days, limit, .. } => {
             let upstream = own_upstream(api, &upstream).await?;
@@ -146,7 +227,7 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
             // rule. An `allow` rule denies pulls too: once an upstream has one, it denies every image that matches no
             // rule.
             let rule = domain::Rule { effect: domain::Effect::Deny, ..rule };
-            let text = summary(&trial, &rule, false) + &accounts(&trial, limit);
+            let text = summary(&trial, &rule) + &accounts(&trial, limit);
             CommandOutput::new(
                 text + "\nNothing was changed. `roadstead upstream rules` sets the rules.\n",
                 trial.into_json(),
@@ -155,42 +236,27 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
     })
 }
 
-pub(super) async fn change(api: &Api, registry: u64, change: RuleChange) -> Result<Received<Vec<Rule>>, ClientError> {
-    Ok(api.call("change the rules", v1::CHANGE_REGISTRY_RULES.id(registry).fields(&change)).await?)
+pub(super) async fn change(api: &Api, group: GroupName, change: RuleChange) -> Result<Received<Vec<Rule>>> {
+    Ok(api.call("change the rules", v1::CHANGE_GROUP_RULES.id(group).fields(&change)).await?)
 }
 
-/// Checks the target of a `replace` rule, which serves one image instead of another. If the target image begins with a
-/// host that is not in `hosts`, the hosts that the registry's upstreams serve, returns that host.
-fn unserved_host<'a>(rule: &'a domain::Rule, hosts: &[String]) -> Option<&'a str> {
-    let (host, _) =
-        rule.instead.as_ref().filter(|_| rule.effect == domain::Effect::Replace)?.as_str().split_once('/')?;
-    (host.contains('.') && !hosts.iter().any(|served| served == host)).then_some(host)
-}
-
-fn list(rules: &[Rule]) -> String {
+/// Lists all rules, or those that hold in `registry`.
+fn list(rules: &[Rule], registry: Option<&str>) -> String {
     if rules.is_empty() {
-        return "The registry has no rules. `roadstead rule --help` shows how to add one.\n".to_owned();
+        return "The group has no rules. `roadstead rule add --help` shows how to add one.\n".to_owned();
     }
+    let holds = |(_, rule): &(usize, &Rule)| registry.zip(rule.registry.as_ref()).is_none_or(|(one, only)| one == only);
     let line = |(index, rule): (usize, &Rule)| {
         let instead =
             rule.instead.as_ref().filter(|_| rule.effect != Effect::Replace).map(|image| format!("use {image}"));
-        let message =
-            rule.reason.clone().into_iter().chain(instead).reduce(|reason, instead| format!("{reason}; {instead}"));
-        vec![cell(index + 1), cell(rule), optional(message.as_ref())]
+        let message: Vec<_> = rule.reason.clone().into_iter().chain(instead).collect();
+        vec![cell(index + 1), cell(rule), cell(message.join("; "))]
     };
-    aligned(&["NUMBER", "RULE", "MESSAGE"], rules.iter().enumerate().map(line))
+    aligned(&["NUMBER", "RULE", "MESSAGE"], rules.iter().enumerate().filter(holds).map(line))
 }
 
-fn summary(trial: &RuleTrial, rule: &domain::Rule, is_of_registry: bool) -> String {
-    let mut text = format!("{}.\n", trial.summary(rule.effect.into(), counted));
-    let name = rule.image.as_str();
-    if is_of_registry && trial.principals == 0 && !name.contains(['/', '*']) {
-        let _ = writeln!(
-            text,
-            "At a registry, `{name}` does not match `library/{name}`, the official image of Docker Hub.\n\
-             The rule does apply to clients that pull that image as `{name}`. A trial with `library/{name}` includes them."
-        );
-    }
+fn summary(trial: &RuleTrial, rule: &domain::Rule) -> String {
+    let mut text = format!("{}.\n", trial.summary(rule.effect.into()));
     if rule.effect == domain::Effect::Deny {
         let _ = writeln!(text, "{}", MIRRORS_GO_PAST.replace(". ", ".\n"));
     }
@@ -218,30 +284,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replacement_needs_an_upstream_for_its_host() {
-        for (replacement, expected) in [("dhi.io/a", Some("dhi.io")), ("quay.io/a", None), ("team/a", None)] {
-            let rule = format!("replace a with {replacement}").parse().unwrap();
-            assert_eq!(unserved_host(&rule, &["quay.io".to_owned()]), expected);
-        }
-    }
-
-    #[test]
     fn the_first_line_of_a_trial_is_the_answer() {
         let harmless = RuleTrial { days: 7, upstream_pulls: 100_000, is_complete: true, ..RuleTrial::default() };
         let harmful = RuleTrial { pulls: 91_240, principals: 212, teams: 1, ..harmless.clone() };
         for (trial, rule, expected) in [
-            (
-                &harmless,
-                "warn a",
-                "It would have warned in no pull in the last 7 days, of 100,000 pulls in all.\nAt a registry, `a`",
-            ),
+            (&harmless, "warn a", "It would have warned in no pull in the last 7 days, of 100,000 pulls in all.\n"),
             (
                 &harmful,
                 "deny a",
                 "It would have refused 91,240 pulls of 212 accounts in 1 team in the last 7 days.\nA client that",
             ),
         ] {
-            let text = summary(trial, &rule.parse().unwrap(), true);
+            let text = summary(trial, &rule.parse().unwrap());
             assert!(text.starts_with(expected), "{text}");
         }
     }

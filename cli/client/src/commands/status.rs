@@ -9,11 +9,11 @@ use roadstead_proto::time::DAY;
 use serde_json::json;
 
 use super::{registry, upstream};
-use crate::error::ClientError;
+use crate::error::Result;
 use crate::names::{self, Names};
 use crate::output::{CommandOutput, cell, rows, size};
 
-pub async fn run(api: &Api) -> Result<CommandOutput, ClientError> {
+pub async fn run(api: &Api) -> Result {
     let action = "show the status";
     let caller = api.call(action, v1::WHOAMI).await?;
     let readiness = api.readiness(action).await?;

@@ -1,13 +1,15 @@
 //! `roadstead tag`: shows the digests that a tag has pointed to, pins the tag to one of them, or lets clients pull a
 //! new digest before its waiting period (cooldown) ends.
 
-use roadstead_api::{Effect, Explanation, ExplanationQuery, Freshness, Rule, RuleChange, TagDigest, v1};
+use roadstead_api::{Explanation, ExplanationQuery, Freshness, GroupName, Rule, RuleChange, TagDigest, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::text_forms::aligned;
 use roadstead_proto::configuration::rule::{self as domain, Note, RuleFields};
+use roadstead_proto::image::namespace::HUB;
+use roadstead_proto::image_reference::with_reference;
 
 use super::rule;
-use crate::error::ClientError;
+use crate::error::{ClientError, Result};
 use crate::find::{ImageNames, Named as _};
 use crate::output::{CommandOutput, cell, time};
 
@@ -15,7 +17,7 @@ use crate::output::{CommandOutput, cell, time};
 pub enum Command {
     /// List the digests that a tag has pointed to, and show which one a pull gets
     History(Image),
-    /// Put a tag back to an earlier digest, for all clients of the registry
+    /// Put a tag back to an earlier digest, in all registries of the group
     Pin {
         #[command(flatten)]
         image: Image,
@@ -44,13 +46,13 @@ pub enum Command {
 
 #[derive(Debug, clap::Args)]
 pub struct Image {
-    /// The image as for `docker pull`, such as library/python:3.13
+    /// The image as for `docker pull`, such as python:3.13
     image: String,
     /// The registry, by number or name [default: that of the full name, else number 1, or the only one that the token sees]
-    #[arg(long, value_name = "REGISTRY")]
+    #[arg(long)]
     registry: Option<String>,
     /// The team or project whose rules decide what the name stands for, such as shop
-    #[arg(long, value_name = "TEAM")]
+    #[arg(long)]
     team: Option<String>,
 }
 
@@ -80,41 +82,47 @@ impl From<TagError> for ClientError {
     }
 }
 
-pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientError> {
+pub async fn run(api: &Api, command: Command) -> Result {
     let (Command::History(image) | Command::Unpin(image) | Command::Pin { image, .. } | Command::Release { image, .. }) =
         &command;
     let (registry, names) =
         ImageNames::load(api).await?.in_registry(image.registry.clone(), std::slice::from_ref(&image.image)).await?;
-    let query = ExplanationQuery { registry_id: registry.id(), image: names[0].clone(), team: image.team.clone() };
-    let explain = async || api.call(format!("look up {}", query.image), v1::EXPLAIN.fields(&query)).await;
-    let explained = explain().await?;
+    let explain = async |name: &str| {
+        let query = ExplanationQuery { registry_id: registry.id(), image: name.to_owned(), team: image.team.clone() };
+        api.call(format!("look up {name}"), v1::EXPLAIN.fields(&query)).await
+    };
+    let is_known = |explained: &Explanation| !explained.by_rules.history.is_empty() || explained.pin().is_some();
+    let mut looked_up = names[0].clone();
+    let mut explained = explain(&looked_up).await?;
+    // The fleet may pull a short name through mirrors only, where it means Docker Hub.
+    let at_hub = format!("{HUB}/{looked_up}");
+    if !is_known(&explained)
+        && let Some(found) = explain(&at_hub).await.ok().filter(|found| is_known(found))
+    {
+        (looked_up, explained) = (at_hub, found);
+    }
     let Some(change) = change(&command, &explained)? else { return Ok(output(explained, "")) };
     let digest = change.add.first().and_then(|rule| rule.digest.clone());
-    rule::change(api, registry.id(), change).await?;
-    let explained = explain().await?;
+    rule::change(api, GroupName::Id(registry.group()), change).await?;
+    let explained = explain(&looked_up).await?;
     let done = match command {
         Command::Pin { .. } if explained.digest != digest => return Err(TagError::Overruled(name(&explained)).into()),
         Command::Pin { .. } if explained.freshness == Freshness::Absent => {
             "The tag is pinned, but this digest is not in the cache: pulls fail if the upstream has deleted it. `roadstead image warm` \
              checks that, and `roadstead tag unpin` ends the pin.\n\n"
         }
-        Command::Pin { .. } => "The tag is pinned. `roadstead tag unpin` ends that.\n\n",
+        Command::Pin { .. } => "The tag is pinned in all registries of the group. `roadstead tag unpin` ends that.\n\n",
         Command::Unpin(_) => "The pin was removed.\n\n",
         _ => "The digest is released.\n\n",
     };
     Ok(output(explained, done))
 }
 
-fn pin(explained: &Explanation) -> Option<&Rule> {
-    explained.by_rules.selected_by.as_ref().map(|one| &one.rule).filter(|rule| rule.effect == Effect::Pin)
-}
-
 fn name(explained: &Explanation) -> String {
-    let separator = if explained.reference.contains(':') { '@' } else { ':' };
-    cell(format_args!("{}{separator}{}", explained.repository, explained.reference))
+    cell(with_reference(&explained.name, &explained.reference))
 }
 
-/// Translates a `roadstead tag` subcommand into the registry rules to add or remove. `None` for `history`, which
+/// Translates a `roadstead tag` subcommand into the rules to add or remove. `None` for `history`, which
 /// changes nothing.
 fn change(command: &Command, explained: &Explanation) -> Result<Option<RuleChange>, TagError> {
     let history = &explained.by_rules.history;
@@ -124,17 +132,17 @@ fn change(command: &Command, explained: &Explanation) -> Result<Option<RuleChang
         });
         found.next().filter(|_| found.next().is_none()).ok_or_else(|| TagError::NoDigest(name(explained), cell(start)))
     };
-    let image = RuleFields { image: &explained.repository, ..RuleFields::default() };
+    let image = RuleFields { image: &explained.name, ..RuleFields::default() };
     let (effect, fields) = match command {
         Command::History(_) => return Ok(None),
         Command::Unpin(_) => {
-            let pin = pin(explained).ok_or_else(|| TagError::NotPinned(name(explained)))?;
-            return Ok(Some(RuleChange { add: Vec::new(), remove: vec![pin.to_string()] }));
+            let pin = explained.pin().ok_or_else(|| TagError::NotPinned(name(explained)))?;
+            return Ok(Some(RuleChange { remove: vec![pin.to_string()], ..RuleChange::default() }));
         }
         Command::Pin { digest, reason, until, .. } => {
             let served = history.iter().position(|seen| Some(&seen.digest) == explained.digest.as_ref()).unwrap_or(0);
             let before = history.iter().skip(served + 1).find(|seen| seen.held_until.is_none());
-            let digest = match (digest, pin(explained).and_then(|pin| pin.digest.as_ref())) {
+            let digest = match (digest, explained.pin().and_then(|pin| pin.digest.as_ref())) {
                 (Some(start), _) => &named(start)?.digest,
                 // No digest was given, and the tag is already pinned. The pinned digest is kept, so that repeating the
                 // command does not roll the tag back further.
@@ -153,13 +161,17 @@ fn change(command: &Command, explained: &Explanation) -> Result<Option<RuleChang
             // A strict cooldown also blocks names without a tag, such as `alpine@sha256:…`. Such a name has no history,
             // so the digest is taken from the name itself.
             let by_digest = Some(&explained.reference).filter(|text| text.contains(':') && explained.refused.is_some());
-            let digest = seen.filter(|seen| seen.held_until.is_some()).map(|seen| &seen.digest).or(by_digest);
+            // The first digest at a host is served, but held for a name that another upstream has had before.
+            let is_held = |seen: &&TagDigest| {
+                seen.held_until.is_some() || (history.len() == 1 && explained.by_rules.selected_by.is_some())
+            };
+            let digest = seen.filter(is_held).map(|seen| &seen.digest).or(by_digest);
             let digest = digest.ok_or_else(|| TagError::NotHeld(name(explained)))?;
             (domain::Effect::Release, RuleFields { digest, reason: reason.as_ref().map_or("", Note::as_str), ..image })
         }
     };
     let rule = domain::Rule::parse(effect, &fields).map_err(TagError::Rule)?;
-    Ok(Some(RuleChange { add: vec![Rule::from(&rule)], remove: Vec::new() }))
+    Ok(Some(RuleChange { add: vec![Rule::from(&rule)], ..RuleChange::default() }))
 }
 
 fn output(explained: Received<Explanation>, done: &str) -> CommandOutput {
@@ -170,13 +182,7 @@ fn output(explained: Received<Explanation>, done: &str) -> CommandOutput {
     );
     text.extend(explained.refused.as_ref().map(|reason| format!("\nRefused: {}", cell(reason))));
     text.push_str("\n\n");
-    let has_none = explained.by_rules.history.is_empty();
-    text.push_str(&if has_none && !explained.repository.contains('/') {
-        format!(
-            "No history under this name. An official image of Docker Hub has it under library/{}.\n",
-            name(&explained)
-        )
-    } else if has_none {
+    text.push_str(&if explained.by_rules.history.is_empty() {
         "No history: it begins with the first pull of a tag.\n".to_owned()
     } else {
         history(&explained)

@@ -14,7 +14,7 @@ use roadstead_cli_common::text_forms::DurationText;
 use roadstead_proto::text::shell_word;
 use serde_json::json;
 
-use crate::error::ClientError;
+use crate::error::{ClientError, Result};
 use crate::find::{Named, identify};
 use crate::names::{NamedColumn, Names};
 use crate::output::{CommandOutput, cell, properties, time, time_or};
@@ -42,8 +42,8 @@ pub enum Command {
     /// List tokens, without their secret values
     List {
         /// Only those of this group, by its number or path
-        #[arg(long, value_name = "GROUP")]
-        group: Option<String>,
+        #[arg(long)]
+        group: Option<GroupName>,
     },
     /// Create a token; its value is shown only once
     #[command(alias = "add")]
@@ -51,8 +51,8 @@ pub enum Command {
         /// Its name, unique in its group
         name: String,
         /// Its group, by number or path
-        #[arg(long, value_name = "GROUP", default_value = "default")]
-        group: String,
+        #[arg(long, default_value = "default")]
+        group: GroupName,
         /// Its permissions
         #[arg(long, value_parser = named(Role::ALL, Role::name), default_value = "reader")]
         role: Role,
@@ -82,10 +82,10 @@ fn lifetime(text: &str) -> Result<Lifetime, String> {
     (text != "never").then(|| text.parse::<DurationText>()).transpose().map_err(|error| format!("{error}, or `never`"))
 }
 
-pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientError> {
+pub async fn run(api: &Api, command: Command) -> Result {
     Ok(match command {
         Command::List { group } => {
-            let query = GroupQuery { group_id: group.as_deref().map(GroupName::from) };
+            let query = GroupQuery { group_id: group };
             let all = api.list("list tokens", v1::LIST_TOKENS.fields(&query)).await?;
             CommandOutput::list(
                 &Names::of_groups(api).await?.columns(&COLUMNS),
@@ -97,7 +97,7 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
             let fields = TokenSpec {
                 token: None,
                 name,
-                group_id: group.as_str().into(),
+                group_id: group,
                 role,
                 expires_at: None,
                 expires_in_seconds: expires_in.map(seconds),
@@ -123,7 +123,7 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
     })
 }
 
-async fn rotate(api: &Api, out: Option<&Path>) -> Result<CommandOutput, ClientError> {
+async fn rotate(api: &Api, out: Option<&Path>) -> Result {
     // The output file is opened before the admin token is replaced, so that the old token stays valid if the file is
     // not writable. The file is overwritten in place, so its owner does not change.
     let open = |path: &Path| {

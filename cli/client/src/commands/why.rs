@@ -3,13 +3,13 @@
 use std::fmt::Write as _;
 use std::io::{IsTerminal as _, Read as _};
 
-use roadstead_api::{Cause, Step, Story, Why, WhyQuery, v1};
+use roadstead_api::{Cause, Story, Why, WhyQuery, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
 use roadstead_cli_common::text_forms::{LINE_WIDTH, UNKNOWN, wrapped};
 use roadstead_proto::records::story::search_terms::SearchTerms;
 
-use crate::error::{ClientError, InputError};
+use crate::error::{ClientError, InputError, Result};
 use crate::output::{Column, CommandOutput, cell, optional, rows, short_image, time};
 
 pub(crate) const LONG_ABOUT: &str = "\
@@ -32,7 +32,7 @@ pub struct Flags {
     /// What the client printed, a request ID, or an image as for `docker pull`; - reads standard input
     text: Vec<String>,
     /// Only requests with this cause, such as rate_limit
-    #[arg(long, value_name = "CAUSE", value_parser = named(Cause::ALL, Cause::name))]
+    #[arg(long, value_parser = named(Cause::ALL, Cause::name))]
     cause: Option<Cause>,
     /// Most requests to list
     #[arg(long, value_name = "NUMBER", default_value_t = 20, value_parser = clap::value_parser!(u8).range(1..=100))]
@@ -58,7 +58,7 @@ fn search_terms(text: &[String]) -> Result<SearchTerms, InputError> {
     Ok(terms)
 }
 
-pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
+pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<()> {
     let terms = search_terms(&flags.text)?;
     let query = WhyQuery { text: Some(terms.to_string()), cause: flags.cause, limit: Some(flags.limit.into()) };
     let why = api.call("find the cause", v1::WHY.fields(&query)).await?;
@@ -159,9 +159,4 @@ pub(crate) fn outline(story: &Story) -> String {
         }
     }
     text
-}
-
-/// Renders the server's description of what would happen in a pull, one sentence on each line.
-pub(crate) fn steps(steps: &[Step]) -> String {
-    steps.iter().map(|step| format!("  {}\n", cell(&step.text))).collect()
 }

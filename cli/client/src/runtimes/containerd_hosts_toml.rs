@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::{Address, ConfigurationSnippet, Machine, MirrorPath, MirrorState, entries, read};
+use super::{Address, ConfigurationSnippet, Machine, MirrorPath, MirrorState, entries, read_toml};
 
 /// containerd's configuration folder, relative to `/etc`. It contains a folder for each registry host.
 pub(super) const FOLDER: &str = "containerd/certs.d";
@@ -13,11 +13,8 @@ pub(crate) const ANY: &str = "_default";
 pub(super) fn files(machine: &Machine) -> io::Result<Vec<(String, toml::Table)>> {
     let mut files = Vec::new();
     for folder in entries(&machine.etc.join(FOLDER))? {
-        let name = folder.file_name().map_or_else(String::new, |name| name.to_string_lossy().into_owned());
-        let path = folder.join("hosts.toml");
-        if let Some(text) = read(&path)? {
-            files.push((name, super::toml(&path, &text)?));
-        }
+        let name = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        files.extend(read_toml(&folder.join("hosts.toml"))?.map(|file| (name, file)));
     }
     Ok(files)
 }

@@ -8,8 +8,8 @@ pub(crate) mod containerd_hosts_toml;
 mod docker;
 mod podman;
 
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use roadstead_api::FullRegistry;
 use roadstead_cli_common::connection::is_loopback;
@@ -81,7 +81,7 @@ impl MirrorState {
 
 /// Suggested configuration for a container client: the text, and the path of the file that the user should paste it
 /// into.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, serde::Serialize)]
 pub(super) struct ConfigurationSnippet {
     pub(super) path: &'static str,
     pub(super) content: String,
@@ -149,40 +149,25 @@ impl Runtime {
         }
     }
 
-    /// Name of the executable.
-    fn program(self) -> &'static str {
-        match self {
-            Self::Docker => "docker",
-            Self::Podman => "podman",
-            Self::Containerd => "ctr",
-        }
-    }
-
     /// Path of the executable on this machine.
     pub(super) fn find(self, machine: &Machine) -> Option<PathBuf> {
-        machine.search.iter().map(|folder| folder.join(self.program())).find(|path| path.is_file())
+        let program = if self == Self::Containerd { "ctr" } else { self.name() };
+        machine.search.iter().map(|folder| folder.join(program)).find(|path| path.is_file())
     }
 
     /// Reads whether the client is configured to use Roadstead.
     pub(super) fn leads(self, machine: &Machine, address: &Address) -> io::Result<MirrorState> {
         match self {
-            Self::Docker => {
-                let path = machine.etc.join("docker/daemon.json");
-                let file = read(&path)?.map(|text| json(&path, &text)).transpose()?;
-                Ok(docker::leads(file.as_ref(), address))
-            }
+            Self::Docker => Ok(docker::leads(read_json(&machine.etc.join("docker/daemon.json"))?.as_ref(), address)),
             Self::Podman => Ok(podman::leads(&podman::files(machine)?, address)),
             Self::Containerd => Ok(containerd_hosts_toml::leads(&containerd_hosts_toml::files(machine)?, address)),
         }
     }
 
-    /// Whether the client sends the original registry's host to a mirror, as in `?ns=docker.io`.
+    /// Whether the client sends the original registry's host, as in `?ns=docker.io`. podman sends it as a part of the
+    /// name, if it has the generated configuration.
     pub(super) fn names_registry(self, program: &Path) -> bool {
-        match self {
-            Self::Docker => docker::is_at_least(program, docker::NAMES_REGISTRY_SINCE),
-            Self::Podman => false,
-            Self::Containerd => true,
-        }
+        self != Self::Docker || docker::is_at_least(program, docker::NAMES_REGISTRY_SINCE)
     }
 
     /// Generates the configuration that makes this client pull through Roadstead. `program` is the client's executable.
@@ -217,9 +202,8 @@ impl Runtime {
     pub(super) fn pull_by_prefix(self, address: &Address, image: &str) -> Vec<String> {
         let image = format!("{}/{image}", address.prefix());
         let words: &[&str] = match self {
-            Self::Docker => &["pull"],
             Self::Podman if address.plain => &["pull", "--tls-verify=false"],
-            Self::Podman => &["pull"],
+            Self::Docker | Self::Podman => &["pull"],
             Self::Containerd if address.plain => &["images", "pull", "--plain-http"],
             Self::Containerd => &["images", "pull"],
         };
@@ -227,10 +211,10 @@ impl Runtime {
     }
 }
 
-/// Reads a file; `None` if it does not exist.
-fn read(path: &Path) -> io::Result<Option<String>> {
-    match std::fs::read_to_string(path) {
-        Ok(text) => Ok(Some(text)),
+/// Turns the error for a missing `path` into `None`, and adds the path to other errors.
+fn if_exists<T>(path: &Path, result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Ok(found) => Ok(Some(found)),
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),
         Err(error) => Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
     }
@@ -241,12 +225,16 @@ fn broken(path: &Path, why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{}: {why}", path.display()))
 }
 
-fn json(path: &Path, text: &str) -> io::Result<serde_json::Value> {
-    serde_json::from_str(text).map_err(|error| broken(path, &format!("it is no JSON: {error}")))
+/// Reads a JSON file; `None` if it does not exist.
+fn read_json(path: &Path) -> io::Result<Option<serde_json::Value>> {
+    let Some(text) = if_exists(path, fs::read_to_string(path))? else { return Ok(None) };
+    serde_json::from_str(&text).map(Some).map_err(|error| broken(path, &format!("it is no JSON: {error}")))
 }
 
-fn toml(path: &Path, text: &str) -> io::Result<toml::Table> {
-    text.parse().map_err(|error: toml::de::Error| {
+/// Reads a TOML file; `None` if it does not exist.
+fn read_toml(path: &Path) -> io::Result<Option<toml::Table>> {
+    let Some(text) = if_exists(path, fs::read_to_string(path))? else { return Ok(None) };
+    text.parse().map(Some).map_err(|error: toml::de::Error| {
         let line = error.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
         broken(path, &format!("it is no TOML: {} at line {line}", error.message()))
     })
@@ -254,13 +242,7 @@ fn toml(path: &Path, text: &str) -> io::Result<toml::Table> {
 
 /// Entries of a folder, sorted by name; empty if it does not exist.
 fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    let listed = match std::fs::read_dir(folder) {
-        Ok(listed) => listed,
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
-            return Ok(Vec::new());
-        }
-        Err(error) => return Err(io::Error::new(error.kind(), format!("{}: {error}", folder.display()))),
-    };
+    let listed = if_exists(folder, fs::read_dir(folder))?.into_iter().flatten();
     let mut paths = listed.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<Vec<_>>>()?;
     paths.sort();
     Ok(paths)

@@ -1,11 +1,10 @@
 //! Reads and generates `registries.conf`, the mirror configuration of podman, buildah and skopeo.
 
 use std::io;
-use std::path::Path;
 
 use serde::Deserialize;
 
-use super::{Address, ConfigurationSnippet, Machine, MirrorPath, MirrorState, entries, read};
+use super::{Address, ConfigurationSnippet, Machine, MirrorPath, MirrorState, entries, read_toml};
 
 #[derive(Debug, Default, Deserialize)]
 struct RegistriesConf {
@@ -30,20 +29,19 @@ struct PodmanMirror {
 
 /// Reads the `registries.conf` files that podman uses. The user's own file replaces the one in `/etc`.
 pub(super) fn files(machine: &Machine) -> io::Result<Vec<toml::Table>> {
-    let read = |path: &Path| read(path)?.map(|text| super::toml(path, &text)).transpose();
     let own = match (&machine.registries_conf, &machine.home) {
-        (Some(named), _) => read(named)?,
-        (None, Some(home)) => read(&home.join(".config/containers/registries.conf"))?,
+        (Some(named), _) => read_toml(named)?,
+        (None, Some(home)) => read_toml(&home.join(".config/containers/registries.conf"))?,
         (None, None) => None,
     };
     let first = match own {
         Some(own) => Some(own),
-        None => read(&machine.etc.join("containers/registries.conf"))?,
+        None => read_toml(&machine.etc.join("containers/registries.conf"))?,
     };
     let mut files: Vec<toml::Table> = first.into_iter().collect();
     for path in entries(&machine.etc.join("containers/registries.conf.d"))? {
         if path.extension().is_some_and(|extension| extension == "conf") {
-            files.extend(read(&path)?);
+            files.extend(read_toml(&path)?);
         }
     }
     Ok(files)
@@ -79,6 +77,8 @@ pub(super) fn paste(address: &Address) -> ConfigurationSnippet {
         if address.plain { format!("[[registry]]\nlocation = \"{host}\"\n{insecure}\n") } else { String::new() };
     // The snippet redirects `docker.io` with `location`, so that every pull goes through Roadstead. With a
     // `[[registry.mirror]]` table, podman, buildah and skopeo would silently fall back to Docker Hub after a failure.
-    let content = format!("{itself}[[registry]]\nprefix = \"docker.io\"\nlocation = \"{prefix}\"\n{insecure}");
+    // They send no `ns`, so the location ends with the host. Otherwise any upstream could answer for Docker Hub.
+    let content =
+        format!("{itself}[[registry]]\nprefix = \"docker.io\"\nlocation = \"{prefix}/docker.io\"\n{insecure}");
     ConfigurationSnippet { path: "/etc/containers/registries.conf", content }
 }

@@ -1,6 +1,6 @@
 //! Why a request to the management API failed, and what the user can do about it.
 
-use std::error::Error;
+use std::error::Error as _;
 use std::{io, iter};
 
 use reqwest::StatusCode;
@@ -87,7 +87,11 @@ impl ApiError {
 
     /// Maps a failure of the HTTP client, such as a refused connection or a timeout, to an `ApiError`.
     pub(super) fn of_transport(action: String, url: String, error: &reqwest::Error) -> Self {
-        let cause = if error.is_timeout() { "timeout".to_owned() } else { innermost(error) };
+        let causes = || iter::successors(error.source(), |&cause| cause.source());
+        // The innermost cause is reported, because the outer errors of reqwest only say that the request failed.
+        let cause =
+            if error.is_timeout() { "timeout".to_owned() } else { causes().last().unwrap_or(error).to_string() };
+        let mut io_errors = causes().filter_map(|cause| cause.downcast_ref::<io::Error>());
         let reason = roadstead_https::plain_error(&cause);
         if !error.is_connect() {
             return Self::ConnectionLost { action, url, reason };
@@ -96,7 +100,7 @@ impl ApiError {
             "set --ca or ROADSTEAD_CA to the certificate authority of the server".to_owned()
         } else if let Some(advice) = roadstead_https::advice(&cause) {
             advice.to_owned()
-        } else if is_refused(error) {
+        } else if io_errors.any(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
             format!(
                 "check that `roadstead serve` is running there, or set another address with --url or {URL_VARIABLE}"
             )
@@ -142,20 +146,6 @@ pub(super) fn error_message(body: &[u8]) -> Option<String> {
         _ => return None,
     };
     Some(shown(&message))
-}
-
-fn causes(error: &reqwest::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
-    iter::successors(error.source(), |&cause| cause.source())
-}
-
-/// Returns the text of the innermost cause. The outer errors of reqwest only say that the request failed.
-fn innermost(error: &reqwest::Error) -> String {
-    causes(error).last().unwrap_or(error).to_string()
-}
-
-fn is_refused(error: &reqwest::Error) -> bool {
-    let mut io_errors = causes(error).filter_map(|cause| cause.downcast_ref::<io::Error>());
-    io_errors.any(|error| error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 #[cfg(test)]

@@ -107,9 +107,9 @@ impl Api {
         action: impl Display,
         request: Request<T>,
     ) -> Result<Received<T>, ApiError> {
-        let attempt = Attempt::new(&action, &request);
+        let failed = self.failure(action.to_string(), &request);
         let json = self.client.call(request.read_as()).await;
-        json.and_then(Received::decode).map_err(|error| self.error(attempt, error))
+        json.and_then(Received::decode).map_err(failed)
     }
 
     /// Reads all pages of a list.
@@ -127,9 +127,9 @@ impl Api {
         action: impl Display,
         request: Request<Vec<T>>,
     ) -> Result<Received<Vec<T>>, ApiError> {
-        let attempt = Attempt::new(&action, &request);
+        let failed = self.failure(action.to_string(), &request);
         let page = self.client.list::<Value>(request.read_as(), most).await;
-        page.and_then(|page| Received::decode(page.entries.into())).map_err(|error| self.error(attempt, error))
+        page.and_then(|page| Received::decode(page.entries.into())).map_err(failed)
     }
 
     /// Fetches one page of a paginated list. Page numbers start at 1.
@@ -139,8 +139,8 @@ impl Api {
         action: impl Display,
         request: Request<Vec<T>>,
     ) -> Result<Page<T>, ApiError> {
-        let attempt = Attempt::new(&action, &request);
-        self.client.page(request.page(number, PER_PAGE_MAX)).await.map_err(|error| self.error(attempt, error))
+        let failed = self.failure(action.to_string(), &request);
+        self.client.page(request.page(number, PER_PAGE_MAX)).await.map_err(failed)
     }
 
     /// Starts a long operation whose response is a stream of JSON lines with its progress. Calls `each` for every line.
@@ -150,7 +150,7 @@ impl Api {
         request: Request<Lines<T>>,
         mut each: impl FnMut(T),
     ) -> Result<(), ApiError> {
-        let attempt = Attempt::new(&action, &request);
+        let failed = self.failure(action.to_string(), &request);
         let read = async {
             let mut lines = self.client.lines(request).await?;
             while let Some(line) = lines.next().await? {
@@ -158,7 +158,7 @@ impl Api {
             }
             Ok(())
         };
-        read.await.map_err(|error| self.error(attempt, error))
+        read.await.map_err(failed)
     }
 
     /// Asks the server whether it is ready.
@@ -175,9 +175,12 @@ impl Api {
         Ok(Readiness { status: response.status(), text: String::from_utf8_lossy(&text).into(), certificate_expires_at })
     }
 
-    fn error(&self, Attempt { action, missing }: Attempt, error: HttpError) -> ApiError {
+    /// Returns the function that describes a failure of `request`. It is built before sending consumes the request.
+    fn failure<T>(&self, action: String, request: &Request<T>) -> impl FnOnce(HttpError) -> ApiError + use<'_, T> {
+        // The message for a 404, which names the objects that the request refers to.
+        let missing = not_found::describe(request.operation.path, &request.arguments);
         let url = self.url().to_owned();
-        match error {
+        move |error| match error {
             HttpError::Connection(error) => ApiError::of_transport(action, url, &error),
             HttpError::RevealsToken => {
                 let reason = "a password contains the token of this command, which the upstream would receive";
@@ -197,18 +200,5 @@ impl Api {
                 ApiError::of_status(action, url, status, error_message(&body).map(hide), missing, &self.origin)
             }
         }
-    }
-}
-
-/// The parts of the error message for an API request. They are built before the request is sent, in case it fails.
-struct Attempt {
-    action: String,
-    /// The message to show if the server answers 404. It names the objects that the request refers to.
-    missing: String,
-}
-
-impl Attempt {
-    fn new<T>(action: &dyn Display, request: &Request<T>) -> Self {
-        Self { action: action.to_string(), missing: not_found::describe(request.operation.path, &request.arguments) }
     }
 }

@@ -27,7 +27,7 @@ const TOKEN_FILE: &str = "./roadstead-data/admin-token";
 #[command(next_help_heading = "Server")]
 pub struct ServerAccess {
     /// The server's URL [default: http://127.0.0.1:8080] [environment: ROADSTEAD_URL]
-    #[arg(long, value_name = "URL", global = true)]
+    #[arg(long, global = true)]
     pub url: Option<String>,
 
     /// The file that contains the token [environment, for the token itself: ROADSTEAD_TOKEN]
@@ -111,20 +111,20 @@ impl Connection {
         let ca = access.ca.or_else(|| set(CA_VARIABLE).map(PathBuf::from));
         let (token, origin) = match (access.token_file, set(TOKEN_VARIABLE)) {
             (Some(path), _) => (Some(read_existing(&path)?), TokenSource::File(path)),
-            (None, Some(text)) => {
-                let token = Secret::new(text.to_string_lossy().trim());
-                (Some(token), TokenSource::Variable)
-            }
+            (None, Some(text)) => (Some(Secret::new(text.to_string_lossy().trim())), TokenSource::Variable),
             (None, None) if let Some(login) = login => {
                 return Self::of_login(Login { url, ca: ca.or(login.ca), ..login });
             }
             // As a last resort, the admin token is read from the default data directory. This is done only for a
             // loopback URL, and only while a running server holds the lock on that directory. If the server were down,
             // another user's program could listen at its address and receive the token.
-            (None, None) if is_loopback(&url) && found.parent().is_some_and(is_in_use) => match read(found)? {
-                Some(token) => (Some(token), TokenSource::File(found.to_owned())),
-                None => (None, TokenSource::None),
-            },
+            (None, None)
+                if is_loopback(&url)
+                    && found.parent().is_some_and(is_in_use)
+                    && let Some(token) = read(found)? =>
+            {
+                (Some(token), TokenSource::File(found.to_owned()))
+            }
             (None, None) => (None, TokenSource::None),
         };
         Self::new(url, token, origin, ca.as_deref())

@@ -10,16 +10,11 @@ pub struct DurationText(pub Duration);
 
 serde_as_text!(DurationText);
 
-/// The text is not a duration.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not a duration; write a number and a unit, such as 30s, 5m, 24h or 7d")]
-pub struct DurationTextError(String);
-
 impl FromStr for DurationText {
-    type Err = DurationTextError;
+    type Err = String;
 
-    fn from_str(text: &str) -> Result<Self, DurationTextError> {
-        let error = || DurationTextError(text.to_owned());
+    fn from_str(text: &str) -> Result<Self, String> {
+        let error = || format!("`{text}` is not a duration; write a number and a unit, such as 30s, 5m, 24h or 7d");
         let duration = humantime::parse_duration(text).map_err(|_| error())?;
         // Fractions of a millisecond are rejected. Durations are stored in milliseconds, so a tiny value would become
         // zero, which settings read as "for ever" or "never".
@@ -75,7 +70,7 @@ mod tests {
             assert_eq!(text.parse(), Ok(DurationText(Duration::from_secs(seconds))), "{text}");
         }
         for text in ["", "24", "-1h", "1 fortnight", "h", "1us", "1s 1ns"] {
-            assert_eq!(text.parse::<DurationText>(), Err(DurationTextError(text.to_owned())), "{text}");
+            assert!(text.parse::<DurationText>().unwrap_err().starts_with(&format!("`{text}` is not a duration")));
         }
     }
 

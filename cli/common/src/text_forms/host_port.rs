@@ -18,11 +18,6 @@ pub struct HostPort {
 
 serde_as_text!(HostPort);
 
-/// The text is not of the form `host:port`.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not HOST:PORT; write it as node-a.example:7000, 10.0.0.1:7000 or [fd00::1]:7000")]
-pub struct HostPortError(String);
-
 impl HostPort {
     /// Whether the host is this machine.
     pub fn is_loopback(&self) -> bool {
@@ -40,10 +35,14 @@ impl HostPort {
 }
 
 impl FromStr for HostPort {
-    type Err = HostPortError;
+    type Err = String;
 
-    fn from_str(text: &str) -> Result<Self, HostPortError> {
-        let error = || HostPortError(text.chars().take(NAME_MAX).collect());
+    fn from_str(text: &str) -> Result<Self, String> {
+        let error = || {
+            format!(
+                "`{text:.NAME_MAX$}` is not HOST:PORT; write it as node-a.example:7000, 10.0.0.1:7000 or [fd00::1]:7000"
+            )
+        };
         let (host, port) = text.rsplit_once(':').ok_or_else(error)?;
         let digits = (1..=5).contains(&port.len()) && port.bytes().all(|byte| byte.is_ascii_digit());
         let port = port.parse().ok().filter(|port| digits && *port > 0).ok_or_else(error)?;

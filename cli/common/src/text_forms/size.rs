@@ -13,11 +13,6 @@ serde_as_text!(SizeText);
 /// cause nearly all images to be evicted.
 pub const STORE_SIZE_MIN: u64 = 1 << 20;
 
-/// The text is not a size.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not a size; write a number and a unit, such as 512MiB, 4GiB or 2TB")]
-pub struct SizeTextError(String);
-
 /// The binary units and then the decimal units, each from large to small. Only the binary units are used for output.
 const UNITS: [(&str, u64); 9] = [
     ("TiB", 1 << 40),
@@ -32,10 +27,10 @@ const UNITS: [(&str, u64); 9] = [
 ];
 
 impl FromStr for SizeText {
-    type Err = SizeTextError;
+    type Err = String;
 
-    fn from_str(text: &str) -> Result<Self, SizeTextError> {
-        let error = || SizeTextError(text.to_owned());
+    fn from_str(text: &str) -> Result<Self, String> {
+        let error = || format!("`{text}` is not a size; write a number and a unit, such as 512MiB, 4GiB or 2TB");
         let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
         let (number, unit) = text.split_at(digits);
         let factor = match unit.trim_start() {
@@ -105,7 +100,7 @@ mod tests {
             assert_eq!(text.parse(), Ok(SizeText(bytes)), "{text}");
         }
         for text in ["", "MiB", "1X", "-1", "1.5GiB", "99999999999GiB"] {
-            assert_eq!(text.parse::<SizeText>(), Err(SizeTextError(text.to_owned())), "{text}");
+            assert!(text.parse::<SizeText>().unwrap_err().starts_with(&format!("`{text}` is not a size")));
         }
     }
 

@@ -53,7 +53,7 @@ impl<Fields, Response> Resource for AdminCollection<Fields, Response> {
         server.send(self.replace.clone().id(id).unchecked_fields(json!(settings))).await
     }
 
-    async fn delete(&self, server: &Server<'_>, id: u64) -> Result<(), Failure> {
+    async fn delete(&self, server: &Server<'_>, id: u64, _: &Object) -> Result<(), Failure> {
         server.delete(self.delete.clone().id(id)).await
     }
 }

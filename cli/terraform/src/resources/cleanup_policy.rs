@@ -64,7 +64,7 @@ impl Resource for CleanupPolicy {
         server.send(v4::UPDATE_CLEANUP_POLICY.id(GroupName::Id(id)).unchecked_fields(json!(settings))).await
     }
 
-    async fn delete(&self, server: &Server<'_>, id: u64) -> Result<(), Failure> {
+    async fn delete(&self, server: &Server<'_>, id: u64, _: &Object) -> Result<(), Failure> {
         server.delete(v4::DELETE_CLEANUP_POLICY.id(GroupName::Id(id))).await
     }
 }

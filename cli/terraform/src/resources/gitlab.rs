@@ -56,7 +56,7 @@ impl Resource for GitLab {
         server.send(v1::REPLACE_GITLAB.unchecked_fields(json!(settings))).await.map(with_id)
     }
 
-    async fn delete(&self, server: &Server<'_>, _id: u64) -> Result<(), Failure> {
+    async fn delete(&self, server: &Server<'_>, _id: u64, _: &Object) -> Result<(), Failure> {
         server.delete(v1::DELETE_GITLAB).await
     }
 }

@@ -56,7 +56,7 @@ impl Resource for Group {
         server.send(v1::CREATE_GROUP.unchecked_fields(json!(settings))).await
     }
 
-    async fn delete(&self, server: &Server<'_>, id: u64) -> Result<(), Failure> {
+    async fn delete(&self, server: &Server<'_>, id: u64, _: &Object) -> Result<(), Failure> {
         server.delete(v1::DELETE_GROUP.id(GroupName::Id(id))).await
     }
 }

@@ -7,6 +7,7 @@ mod gitlab;
 mod group;
 mod identity_provider;
 mod registry;
+mod rules;
 mod token;
 mod upstream;
 mod warm_up;
@@ -16,10 +17,11 @@ use crate::lifecycle::Resource;
 use crate::schema::Schema;
 
 /// All resource types. Each comes after the types that it refers to, because the export writes them in this order.
-pub(super) const RESOURCES: [&dyn Resource; 9] = [
+pub(super) const RESOURCES: [&dyn Resource; 10] = [
     &group::Group,
     &upstream::Upstream,
     &registry::Registry,
+    &rules::Rules,
     &warm_up::WarmUp,
     &cleanup_policy::CleanupPolicy,
     &token::Token,

@@ -1,7 +1,7 @@
 //! The resource `roadstead_registry`: a virtual registry with its ordered list of upstreams.
 
 use async_trait::async_trait;
-use roadstead_api::{GroupName, Role, Rule, UpstreamOrder, spec, v1, v4};
+use roadstead_api::{GroupName, Role, UpstreamOrder, spec, v1, v4};
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
@@ -59,39 +59,12 @@ fn naming(settings: &Object) -> Value {
     json!({ "prefix": field(settings, "prefix").as_str().unwrap_or_default(), "official_images": settings["official_images"] })
 }
 
-fn rules(value: &Value) -> Vec<Rule> {
-    serde_json::from_value(value.clone()).unwrap_or_default()
-}
-
-/// Hides the rules that `roadstead tag pin` and `roadstead tag release` have added to a registry, so that Terraform
-/// does not show them as drift. Returns `actual`, the rules on the server, without them. Such a rule is kept if it is
-/// also in the Terraform `state`. During an import there is no state, and all rules are kept.
-fn without_manual_rules(state: &Value, mut actual: Value) -> Value {
-    if let (true, Value::Array(items)) = (state.is_array(), &mut actual) {
-        let declared = rules(state);
-        items.retain(|item| {
-            !serde_json::from_value::<Rule>(item.clone()).is_ok_and(|rule| rule.is_manual_beside(&declared))
-        });
-    }
-    actual
-}
-
-/// Computes the image rules to send for a registry: those in the Terraform configuration, plus those that
-/// `roadstead tag` has added by hand. `None` if the rules on the server need no change.
-fn new_rules(registry: &Object, prior: &Object, settings: &Object) -> Option<Vec<Rule>> {
-    let [current, before, declared] = [registry, prior, settings].map(|object| rules(field(object, "rules")));
-    let (manual, managed): (Vec<_>, Vec<_>) =
-        current.into_iter().partition(|rule| rule.is_manual_beside(&before) && rule.is_manual_beside(&declared));
-    let is_same = managed.iter().map(Rule::to_domain).eq(declared.iter().map(Rule::to_domain));
-    (!is_same).then(|| [declared, manual].concat())
-}
-
 #[async_trait]
 impl Resource for Registry {
     fn schema(&self) -> Schema {
         Schema {
             name: "registry",
-            description: "A virtual registry: one address for several upstreams, which are asked in order. Its upstreams stay when it is deleted. Pins and releases that were made elsewhere are left alone.",
+            description: "A virtual registry: one address for several upstreams, which are asked in order. Its upstreams stay when it is deleted.",
             attributes: vec![
                 Attribute::required("group_id", Type::Id("group"), "The group it belongs to.").replaces(),
                 Attribute::of(&spec::REGISTRY, "name"),
@@ -99,7 +72,6 @@ impl Resource for Registry {
                 Attribute::of(&spec::REGISTRY, "anonymous_pull"),
                 Attribute::of(&spec::REGISTRY, "prefix"),
                 Attribute::of(&spec::REGISTRY, "official_images"),
-                Attribute::of(&spec::REGISTRY, "rules").managing(without_manual_rules),
                 Attribute::of(&spec::REGISTRY, "open_shared_upstreams"),
                 Attribute::required(
                     "upstream_ids",
@@ -152,10 +124,6 @@ impl Resource for Registry {
                 .await
                 .map(with_upstream_ids)?;
         }
-        if let Some(rules) = new_rules(&registry, created, settings) {
-            let sent = server.send(v1::UPDATE_REGISTRY.id(id).unchecked_fields(json!({ "rules": rules }))).await;
-            registry = sent.map(with_upstream_ids)?;
-        }
         let access = json!({ "anonymous_pull": settings["anonymous_pull"], "open_shared_upstreams": settings["open_shared_upstreams"] });
         let access = v1::UPDATE_REGISTRY.id(id).unchecked_fields(access);
         let access_changes = *field(&registry, "anonymous_pull") != settings["anonymous_pull"];
@@ -186,7 +154,7 @@ impl Resource for Registry {
 
     /// Removes all upstreams from the registry before deleting it. Otherwise the API would also delete the registry's
     /// unshared upstreams, although they are separate Terraform resources.
-    async fn delete(&self, server: &Server<'_>, id: u64) -> Result<(), Failure> {
+    async fn delete(&self, server: &Server<'_>, id: u64, _: &Object) -> Result<(), Failure> {
         if self.read(server, id).await?.is_some() {
             let none = UpstreamOrder { upstream_ids: Vec::new(), open_shared_upstreams: None };
             server.send(v1::REPLACE_REGISTRY_UPSTREAMS.id(id).fields(&none)).await?;

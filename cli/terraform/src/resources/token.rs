@@ -82,7 +82,7 @@ Attribute::of(&spec::TOKEN, "expires_at").replaces(),
         Ok(created)
     }
 
-    async fn delete(&self, server: &Server<'_>, id: u64) -> Result<(), Failure> {
+    async fn delete(&self, server: &Server<'_>, id: u64, _: &Object) -> Result<(), Failure> {
         server.delete(v1::REVOKE_TOKEN.id(id)).await
     }
 }

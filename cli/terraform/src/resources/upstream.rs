@@ -2,7 +2,7 @@
 //! allow and deny rules.
 
 use async_trait::async_trait;
-use roadstead_api::{spec, v1, v4};
+use roadstead_api::{UpstreamSpec, spec, v1, v4};
 use serde_json::json;
 
 use crate::failure::Failure;
@@ -96,6 +96,11 @@ impl Resource for Upstream {
     }
 
     fn check_plan(&self, prior: Option<&Object>, planned: &Values, config: &Values) -> Result<(), Failure> {
+        let spec = serde_json::from_value::<UpstreamSpec>(config.known.clone().into()).unwrap_or_default();
+        if prior.is_none() && !config.has("host_only") && spec.with_default_host_only().host_only.is_some() {
+            let reason = "must be set for a public registry; with false, it is also asked for names without its host";
+            return Err(Failure::invalid("host_only", reason));
+        }
         // The password is not validated while the URL or a credential attribute is still unknown. Terraform plans again
         // once the values are known.
         if BOUND_TO_PASSWORD.iter().any(|name| planned.unknown.contains_key(*name)) {
@@ -140,7 +145,7 @@ impl Resource for Upstream {
     ///
     /// This is checked here because Terraform deletes an upstream first and updates the registries afterwards, and that
     /// update may fail.
-    async fn delete(&self, server: &Server<'_>, id: u64) -> Result<(), Failure> {
+    async fn delete(&self, server: &Server<'_>, id: u64, _: &Object) -> Result<(), Failure> {
         let upstream = self.read(server, id).await?.unwrap_or_default();
         for link in field(&upstream, "registry_upstreams").as_array().into_iter().flatten() {
             let number = link["registry_id"].as_u64().unwrap_or_default();

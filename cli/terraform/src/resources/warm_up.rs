@@ -92,7 +92,7 @@ impl Resource for WarmUp {
         server.send(v1::SCHEDULE_WARM_UP.id(id).unchecked_fields(fields)).await
     }
 
-    async fn delete(&self, server: &Server<'_>, id: u64) -> Result<(), Failure> {
+    async fn delete(&self, server: &Server<'_>, id: u64, _: &Object) -> Result<(), Failure> {
         server.delete(v1::DELETE_WARM_UP.id(id)).await
     }
 }

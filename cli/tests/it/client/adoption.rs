@@ -27,7 +27,8 @@ async fn a_pulled_image_with_a_counterpart_is_reported_and_a_rule_is_tried_on_it
     let report = console.does(&["adoption"]);
     let answer = "0 % of pulls use hardened images. Another 100 % could.\n\
                   1 image has a hardened counterpart and is still requested, by 1 of 1 team.\n";
-    assert!(report.starts_with(answer) && report.contains("library/demo:1  demo:1-debian13 at dhi"), "{report}");
+    let row = format!("{}  {}/demo:1-debian13", console.world.full_name("library/demo:1"), &url["http://".len()..]);
+    assert!(report.starts_with(answer) && report.contains(&row), "{report}");
 
     let trial = console.does(&["rule", "try", "local", "deny library/demo"]);
     assert!(trial.starts_with("It would have refused 1 pull of 1 account in 1 team in the last 28 days.\n"), "{trial}");

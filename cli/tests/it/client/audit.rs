@@ -39,7 +39,8 @@ async fn objects_keep_their_names_after_they_are_gone() {
     console.does(&["token", "create", "laptop"]);
     console.does(&["token", "revoke", "laptop"]);
     console.world.pull(&console.roadstead, TAG).await;
-    console.until(|| console.does(&["audit"]).contains("pulled library/demo:1")).await;
+    let pulled = format!("pulled {}", console.world.full_name("library/demo:1"));
+    console.until(|| console.does(&["audit"]).contains(&pulled)).await;
 
     assert!(console.does(&["audit"]).contains("revoked token laptop"));
     let shared = console.does(&["audit", "--kind", "change", "--upstream", "local"]);

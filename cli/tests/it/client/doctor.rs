@@ -80,6 +80,7 @@ async fn doctor_prints_missing_configuration() {
 
     let (_, paste) = told.out.split_once("daemon.json:\n\n").unwrap();
     console.configure("docker/daemon.json", paste);
+    console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
     let told = console.doctor(&[]);
     assert!(told.out.contains("ok  docker    it pulls images of docker.io"), "{told:?}");
 }
@@ -141,6 +142,7 @@ async fn doctor_detects_a_mirror_without_a_matching_upstream() {
         &format!("{}/hub", console.world.upstream.url()),
         "--registry",
         "1",
+        "--yes",
     ]);
     let told = console.doctor(&["--registry", "default"]);
     assert!(told.out.contains("ok  containerd  it pulls images of docker.io"), "{told:?}");

@@ -74,11 +74,12 @@ async fn commands_act_on_the_image_that_a_pull_gets_and_name_it() {
     let (console, official) = with_nginx().await;
     let hardened = Upstream::start(Config::default()).await.unwrap();
     hardened.push("nginx", "1.27", &Image::builder(8).layers(&[1000]).build());
-    console.does(&["upstream", "add", "hardened", &hardened.url(), "--registry", "default"]);
+    console.does(&["upstream", "add", "hardened", &hardened.url(), "--registry", "default", "--yes"]);
 
     let warmed = console.json(&["image", "warm", "library/nginx:1.27", "nginx:1.27"]);
     assert_eq!([&warmed[1]["repository"], &warmed[1]["upstream"]], ["nginx", "hardened"]);
-    assert!(console.does(&["image", "delete", "nginx:1.27"]).starts_with("nginx:1.27 of upstream hardened\n"));
+    let deleted = console.does(&["image", "delete", "nginx:1.27"]);
+    assert!(deleted.starts_with(&format!("{}/nginx:1.27", &hardened.url()["http://".len()..])), "{deleted}");
     assert_eq!(console.types(&["image", "delete", "nginx:1.27"]).code, Some(1));
     assert!(console.does(&["image", "explain", "library/nginx:1.27"]).contains(official.digest()));
 }
@@ -101,21 +102,33 @@ async fn adding_an_upstream_that_the_group_has_uses_it_unless_a_setting_would_be
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_upstream_of_a_host_is_refused_if_it_would_never_be_asked() {
+async fn a_host_gets_a_second_upstream_only_for_another_account() {
     let console = Console::new().await;
-    console.does(&["upstream", "add", "ghcr", "--registry", "1"]);
-    console.does(&["upstream", "add", "ghcr", "--registry", "1"]);
+    let add = ["upstream", "add", "ghcr", "--registry", "1"];
+    let added = console.does(&add);
+    assert!(added.contains("It is asked for the names that begin with all/ghcr.io/."), "{added}");
+    assert_eq!(console.json(&add)["id"], 2);
     let file = console.world.write("password", "hunter2");
-    let add = ["upstream", "add", "ghcr", "--registry", "1", "--username", "me", "--password-file", &file];
-    let advice = "roadstead upstream update ghcr --username";
-    let refused = console.fails(1, &add);
-    assert!(refused.contains("would never be asked") && refused.contains(advice), "{refused}");
+    assert_eq!(
+        console.json(&[&add[..], &["--username", "me", "--password-file", &file, "--no-test"]].concat())["id"],
+        3
+    );
+}
 
-    let added = console.does(&[&add[..], &["--owns", "org/**", "--no-test"]].concat());
-    assert!(added.contains("gets the names that begin with ghcr.io/"), "{added}");
-    // Two upstreams now have that name.
-    let mut words = added.split_once("upstream update ").unwrap().1.split(' ');
-    assert_eq!(console.json(&["upstream", "show", words.next().unwrap().trim_matches('\'')])["id"], 2);
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upstream_that_would_take_names_of_one_word_needs_a_confirmation() {
+    let (console, _) = with_nginx().await;
+    let add = ["upstream", "add", "own", "http://127.0.0.1:1", "--registry", "1"];
+    let refused = console.fails(1, &add);
+    assert!(refused.contains("names of one word") && refused.contains("--yes"), "{refused}");
+    assert_eq!(console.json(&["upstream", "list"]).as_array().unwrap().len(), 1);
+    console.does(&[&add[..], &["--yes"]].concat());
+
+    console.does(&["registry", "create", "ci"]);
+    console.does(&["upstream", "link", "own", "--registry", "ci"]);
+    let link = ["upstream", "link", "local", "--registry", "ci"];
+    assert!(console.fails(1, &link).contains("Docker mirrors would get their images only from `local`"));
+    console.does(&[&link[..], &["--yes"]].concat());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -123,14 +136,14 @@ async fn the_advised_command_adds_the_upstream_for_a_host() {
     let console = Console::new().await;
     console.does(&["registry", "create", "ci"]);
     for name in ["docker-hub", "quay", "mcr", "ghcr"] {
-        console.does(&["upstream", "add", name, "--registry", "1"]);
+        console.does(&["upstream", "add", name, "--registry", "1", "--yes"]);
     }
     for host in ["docker.io", "quay.io", "mcr.microsoft.com", "ghcr.io", "gcr.io"] {
         let told = console.types(&["image", "warm", &format!("{host}/a/b:1"), "--registry", "ci"]);
         let text = format!("{}{}", told.out, told.err);
         let command = text.split('`').find_map(|part| part.strip_prefix("roadstead ")).expect(&text);
         let added = console.json(&command.split(' ').collect::<Vec<_>>());
-        assert_eq!(added["host_only"], matches!(host, "ghcr.io" | "gcr.io"), "{command}");
+        assert_eq!(added["host_only"], host != "docker.io", "{command}");
     }
 }
 

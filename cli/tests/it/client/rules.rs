@@ -1,4 +1,4 @@
-//! `rule` and `tag`, and the rules of a registry in files.
+//! `rule` and `tag`, and the rules of a group in files.
 
 use roadstead_synthetic::image::Image;
 
@@ -32,14 +32,20 @@ async fn one_command_rolls_a_tag_back_and_the_next_apply_leaves_that_alone() {
     console.does(&["tag", "pin", IMAGE, "--reason", "a repeated command goes back no further"]);
     assert_eq!(served(&console).await, older);
 
-    let file = "[[registry]]\nname = 'default'\nupstreams = ['local']\nrules = [{ effect = 'warn', image = 'a', teams = ['shop'], from = '2030-01-01T00:00:00Z' }]";
+    let file = "[[registry]]\nname = 'default'\nupstreams = ['local']\n[[group]]\npath = 'default'\n\
+                rules = [{ effect = 'warn', image = '**/a', teams = ['shop'], from = '2030-01-01T00:00:00Z' }]";
     let file = console.world.write("rules.toml", file);
-    assert!(console.does(&["apply", "--file", &file]).contains("rule + warn a from 2030-01-01 for shop"));
+    assert!(console.does(&["apply", "--file", &file]).contains("rule + warn **/a from 2030-01-01 for shop"));
     assert!(!console.does(&["apply", "--file", &file]).contains("rule"));
     assert_eq!(served(&console).await, older);
-    assert!(console.does(&["apply", "--file", &file, "--prune", "--dry-run"]).contains("rule - pin library/demo:1"));
     let exported = console.world.write("exported.toml", &console.does(&["export"]));
     assert!(!console.does(&["apply", "--file", &exported, "--prune"]).contains("rule"));
+
+    let pin = format!("pin {} to {older}", console.world.full_name(IMAGE));
+    assert!(console.does(&["apply", "--file", &file, "--prune"]).contains(&format!("rule - {pin}")));
+    assert_eq!(served(&console).await, newer);
+    assert!(console.does(&["apply", "--file", &exported]).contains(&format!("rule + {pin}")));
+    assert_eq!(served(&console).await, older);
 
     console.does(&["tag", "unpin", IMAGE]);
     assert_eq!(served(&console).await, newer);
@@ -48,12 +54,77 @@ async fn one_command_rolls_a_tag_back_and_the_next_apply_leaves_that_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_pin_holds_in_all_registries_of_the_group() {
+    let (console, _) = with_moved_tag().await;
+    console.does(&["registry", "create", "ci"]);
+    console.does(&["upstream", "link", "local", "--registry", "ci"]);
+    console.does(&["tag", "pin", IMAGE, "--registry", "default", "--reason", "it crashes"]);
+    let url = format!("{}/v2/ci/library/demo/manifests/{TAG}", console.roadstead.url);
+    let response = console.world.client.get(url).send().await.unwrap();
+    assert_eq!(response.headers()["docker-content-digest"], console.world.image.digest());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_short_name_is_completed_unless_it_can_mean_several_images() {
+    let console = Console::new().await;
+    console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
+    assert!(console.does(&["rule", "try", "warn demo"]).ends_with("adds the rule: warn docker.io/library/demo\n"));
+    console.does(&["rule", "add", "deny demo:1", "--registry", "default"]);
+    assert_eq!(console.world.get(&console.roadstead, "manifests/1").await.status(), 403);
+    let removed = console.does(&["rule", "remove", "deny demo:1 in default"]);
+    assert_eq!(removed, "Removed: deny docker.io/library/demo:1 in default\n");
+
+    console.does(&["upstream", "add", "own.example", "http://127.0.0.1:1", "--yes"]);
+    let refused = console.fails(1, &["rule", "add", "deny team/app", "--yes"]);
+    assert!(refused.contains("write docker.io/team/app or own.example/team/app"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_doubtful_rule_is_added_only_with_yes() {
+    let console = Console::new().await;
+    let count = || console.json(&["rule", "list"]).as_array().unwrap().len();
+    for (before, (rule, doubt)) in [
+        ("deny quay.io/**", "No upstream stands for the host of quay.io/**"),
+        ("replace library/demo:1 with library/absent", "library/absent:1 does not exist"),
+        ("deny library/demo for shpo", "No team `shpo` has pulled"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let refused = console.fails(1, &["rule", "add", rule]);
+        assert!(refused.contains(doubt) && refused.contains("--yes"), "{refused}");
+        assert_eq!(count(), before);
+        console.does(&["rule", "add", rule, "--yes"]);
+    }
+    assert_eq!(count(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_edited_rule_keeps_its_number_and_a_warning_becomes_a_replacement() {
+    let console = Console::new().await;
+    let hardened = Image::builder(79).layers(&[100]).build();
+    console.world.upstream.push("hardened/demo", TAG, &hardened);
+    console.does(&["rule", "add", "warn library/demo:2", "--reason", "it is old", "--instead", "hardened/demo:1"]);
+    console.does(&["rule", "add", "warn library/other"]);
+    console.does(&["rule", "edit", "1", "warn library/demo:1"]);
+    assert_eq!(served(&console).await, console.world.image.digest());
+
+    let rules = console.json(&["rule", "edit", "warn library/demo:1", "--replace"]);
+    assert_eq!(rules.as_array().unwrap().len(), 2, "{rules}");
+    assert_eq!([&rules[0]["effect"], &rules[0]["reason"]], ["replace", "it is old"]);
+    assert_eq!(rules[0]["instead"], console.world.full_name("hardened/demo:1"));
+    assert_eq!(served(&console).await, hardened.digest());
+    assert!(console.fails(1, &["rule", "edit", "2", "--replace"]).contains("name the replacement with --instead"));
+    assert!(console.fails(1, &["rule", "edit", "3", "--reason", "x"]).contains("has no rule `3`"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_cooldown_is_added_explained_released_and_removed() {
     let (console, newer) = with_moved_tag().await;
     assert!(
         console
             .does(&["rule", "add", "cooldown ** 72h", "--reason", "poisoned releases"])
-            .contains("The rule was added to registry `default`.")
+            .contains("The rule was added. It holds in all registries of the group.")
     );
     let again = console.does(&["rule", "add", "cooldown ** 3d", "--reason", "poisoned releases"]);
     assert!(again.contains("in place of `cooldown ** 3d`"), "{again}");
@@ -64,9 +135,8 @@ async fn a_cooldown_is_added_explained_released_and_removed() {
     console.does(&["tag", "release", IMAGE]);
     assert_eq!(served(&console).await, newer);
     assert_eq!(console.does(&["rule", "remove", "1"]), "Removed: cooldown ** 3d\n");
-    assert!(console.fails(1, &["rule", "remove", "cooldown ** 3d"]).contains("does not have"));
+    assert!(console.fails(1, &["rule", "remove", "cooldown ** 3d"]).contains("has no rule"));
     assert!(console.fails(64, &["rule", "add", "replace a b"]).contains("replace IMAGE[:TAG] with IMAGE[:TAG]"));
-    assert!(console.does(&["rule", "try", "warn demo"]).contains("`demo` does not match `library/demo`"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

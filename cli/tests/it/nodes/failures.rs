@@ -47,7 +47,7 @@ async fn write_until_accepted(client: &GrpcMeta) {
 
 async fn read_row(client: &GrpcMeta) -> Result<(), MetaError> {
     let key = TagKey { registry: RegistryId(1), repository: "library/x".parse().unwrap(), tag: "1.0".parse().unwrap() };
-    client.tag(&key, Consistency::Local).await.map(drop)
+    client.route(&key, Consistency::Local).await.map(drop)
 }
 
 async fn revision(meta: &impl MetaStore, consistency: Consistency) -> Result<Revision, MetaError> {

@@ -169,7 +169,7 @@ impl<'a> ApiSession<'a> {
         for path in paths {
             let path =
                 if path.ends_with("/explain") || path.ends_with("/pulled") { format!("{path}?{query}") } else { path };
-            let path = if path.ends_with("/trial") { format!("{path}?rule=deny+a") } else { path };
+            let path = if path.ends_with("/trial") { format!("{path}?rule=deny+**") } else { path };
             let path = if path.ends_with("/image") { format!("{path}?image={REPOSITORY}") } else { path };
             let (status, answer) = self.call(Method::GET, &path, Value::Null).await;
             assert_eq!(status, 200, "{path}: {answer}");

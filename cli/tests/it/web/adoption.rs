@@ -28,18 +28,18 @@ async fn a_pulled_image_with_a_counterpart_is_shown_and_a_rule_is_tried_on_it() 
     assert!(html.contains("in the last 7 days") && html.contains("/ui/adoption/team?name=anonymous"), "{html}");
     let team = admin.open("/ui/adoption/team?name=anonymous").await;
     assert_eq!(team.headline(), "“anonymous” has 1 image to replace.");
-    for link in ["/ui/images/library/demo:1?registry=1", "/ui/images/demo:1-debian13?registry=1"] {
-        assert!(team.html.contains(link), "{}", team.html);
+    for name in [world.full_name("library/demo:1"), format!("{}/demo:1-debian13", &hardened.url()["http://".len()..])] {
+        assert!(team.html.contains(&format!("/ui/images/{name}?registry=1")), "{}", team.html);
     }
 
     let csv = admin.request(Method::GET, "/ui/adoption/csv").send().await.unwrap();
     assert_eq!(csv.headers()[CONTENT_DISPOSITION], "attachment; filename=\"adoption.csv\"");
     assert!(csv.text().await.unwrap().contains("library/demo,1,2,demo,1-debian13"));
 
-    let trial = "/ui/registries/1/rules?effect=deny&image=library/demo";
+    let trial = format!("/ui/registries/1/rules?effect=deny&image={}", world.full_name("library/demo"));
     let reader = Visitor::with_role(&world, &roadstead, "reader").await;
     for (visitor, may_add) in [(&admin, true), (&reader, false)] {
-        let html = visitor.open(trial).await.html.replace('\u{a0}', " ");
+        let html = visitor.open(&trial).await.html.replace('\u{a0}', " ");
         assert!(
             html.contains("It would have refused 1 pull of 1 account in 1 team")
                 && html.contains("falls back to the original"),

@@ -10,18 +10,19 @@ async fn an_image_is_downloaded_listed_and_purged_after_a_question() {
     let world = World::new().await;
     let roadstead = world.start();
     let maintainer = Visitor::with_role(&world, &roadstead, "maintainer").await;
-    assert_eq!(maintainer.open(PAGE).await.headline(), "library/demo:1 is not cached.");
+    let name = world.full_name("library/demo");
+    assert_eq!(maintainer.open(PAGE).await.headline(), format!("{name}:1 is not cached."));
 
     assert_eq!(maintainer.send(PAGE, &[]).await.location, PAGE);
     world.until_recorded(&roadstead).await;
     let headline = maintainer.open(PAGE).await.headline();
-    assert!(headline.starts_with("library/demo:1 is cached and fresh until"), "{headline}");
+    assert!(headline.starts_with(&format!("{name}:1 is cached and fresh until")), "{headline}");
 
     let purge = [("change", "purge"), ("image", "1/library/demo"), ("confirmed", "yes")];
     // A change ends the listing that the gateway keeps.
     Visitor::with_role(&world, &roadstead, "reader").await;
     assert_eq!(maintainer.open("/ui/images").await.headline(), "1 image takes 1.05 MB.");
-    assert_eq!(maintainer.send("/ui/images", &purge[..2]).await.headline(), "Purge library/demo?");
+    assert_eq!(maintainer.send("/ui/images", &purge[..2]).await.headline(), format!("Purge {name}?"));
     assert_eq!(maintainer.send("/ui/images", &purge).await.location, "/ui/images");
     assert_eq!(maintainer.open("/ui/images").await.headline(), "No image is cached yet.");
 }
@@ -60,11 +61,11 @@ async fn a_search_with_one_hit_leads_to_it() {
     world.until_recorded(&roadstead).await;
     let admin = Visitor::admin(&world, &roadstead).await;
     let digest = world.image.digest();
-    let by_digest = format!("/ui/images/library/demo@{digest}?registry=1");
+    let page = |reference: &str| format!("/ui/images/{}{reference}?registry=1", world.full_name("library/demo"));
     for (text, expected) in [
-        ("demo", "/ui/images/library/demo?registry=1"),
-        ("docker%20pull%20demo:1", PAGE),
-        (&digest["sha256:".len()..][..12], by_digest.as_str()),
+        ("demo", page("").as_str()),
+        ("docker%20pull%20demo:1", &page(":1")),
+        (&digest["sha256:".len()..][..12], &page(&format!("@{digest}"))),
         ("local", "/ui/upstreams/1"),
         ("audit%20log", "/ui/audit"),
         ("manifest%20unknown", "/ui/why?q=manifest%20unknown"),

@@ -7,6 +7,7 @@ mod images;
 mod issuer;
 mod protection;
 mod registries;
+mod rules;
 mod settings;
 mod sign_in;
 mod two_teams;

@@ -123,9 +123,10 @@ async fn the_second_team_sees_its_own_pulls_from_the_shared_upstream_and_no_othe
     let list = shop.open("/ui/images").await;
     assert_eq!(list.headline(), "Your group pulled 1 image from shared upstreams.");
     assert!(list.html.contains("<b>demo</b>:1") && !list.html.contains("<b>old</b>"), "{}", list.html);
-    assert_eq!(shop.open("/ui/search?q=demo").await.location, "/ui/images/library/demo:1?registry=2");
+    let name = site.world.full_name("library/demo:1");
+    assert_eq!(shop.open("/ui/search?q=demo").await.location, format!("/ui/images/{name}?registry=2"));
     let headline = shop.open("/ui/images/library/demo").await.headline();
-    assert!(headline.starts_with("library/demo:1 is cached"), "{headline}");
+    assert!(headline.starts_with(&format!("{name} is cached")), "{headline}");
     assert!(shop.open("/ui/cluster/space").await.html.contains("takes no space of its own"));
     assert!(shop.open("/ui/upstreams/1").await.html.contains("ask a maintainer of that group"));
     let adoption = site.admin.open("/ui/adoption/team?name=token:checkout&group=2").await;
@@ -169,24 +170,27 @@ async fn a_denied_image_has_no_pull_command_and_an_allowed_one_has_its_platforms
     until_it_shows(&site.admin, allowed, "amd64</td><td class=\"n\">1.05\u{a0}MB").await;
     assert!(site.admin.open(allowed).await.html.contains("podman pull --tls-verify=false"));
 
-    site.run_with(&["rule", "add", "deny library/demo:1 for data"]);
-    until_it_shows(&site.admin, allowed, "a rule of their own: “deny library/demo:1 for data”").await;
+    let name = site.world.full_name(REPOSITORY);
+    let of_team = format!("deny {name}:1 for data");
+    site.run_with(&["rule", "add", &of_team, "--yes"]);
+    until_it_shows(&site.admin, allowed, &format!("a rule of their own: “{of_team}”")).await;
     let reader = site.member("default", "reader").await;
     assert!(!reader.open("/ui/images?q=demo").await.html.contains("Denied by a rule"));
-    site.run_with(&["rule", "add", "deny library/demo"]);
+    site.run_with(&["rule", "add", &format!("deny {name}")]);
     until_it_shows(&reader, "/ui/images?q=demo", "Denied by a rule").await;
     assert!(!site.admin.open("/ui/images?q=demo").await.html.contains("Denied by a rule"), "registry 2 allows it");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_link_without_the_host_of_a_shared_upstream_leads_to_the_pulled_image() {
+async fn the_list_links_an_image_of_a_shared_upstream_by_its_full_name() {
     let site = Installation::new().await;
     site.hardened.push("tool", TAG, &site.world.image);
     site.run("upstream update dhi --stands-for dhi.io --host-only true");
     site.run("upstream link dhi --registry 2");
     site.pull_manifest(2, "dhi.io/tool", &site.token("build", "shop", "reader")).await;
     let shop = site.member("shop", "maintainer").await;
-    until_it_shows(&shop, "/ui/images/tool:1?registry=2", "/dhi.io/tool:1</pre>").await;
+    until_it_shows(&shop, "/ui/images", "/ui/images/dhi.io/tool:1?registry=2").await;
+    until_it_shows(&shop, "/ui/images/dhi.io/tool:1?registry=2", "/dhi.io/tool:1</pre>").await;
     assert!(shop.open("/ui/registries/2").await.html.contains("only for names that begin with its host"));
 }
 

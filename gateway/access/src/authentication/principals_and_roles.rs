@@ -1,7 +1,7 @@
 //! Who a request comes from, and which role that principal has in which group.
 
+use super::identity_providers::external_identity::{ExternalIdentity, job_account};
 use super::jwt::{Admission, Subject, VerifiedJwt};
-use crate::authentication::identity_providers::external_identity::{ExternalIdentity, job_account};
 use roadstead_api::PrincipalLine;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::{ClaimRuleId, GroupId, RegistryId, TokenId};

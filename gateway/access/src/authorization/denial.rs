@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-use roadstead_api::REFUSED_BY_REGISTRY;
+use roadstead_api::REFUSED_BY_GROUP;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::configuration::rule::{Effect, Held, RegistryRule, Rule, time_text};
+use roadstead_proto::configuration::rule::{Effect, GroupRule, Held, Rule, time_text};
 use roadstead_proto::time::Timestamp;
 
 /// The maximum length of a rule's text in the statistics of refused pulls, in characters.
@@ -14,7 +14,7 @@ const COUNTED_RULE_MAX: usize = 400;
 /// The reason why a rule refuses a pull. Its `Display` text is shown to the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Denial {
-    /// The name of the upstream that has the rule. `None` for a rule of the registry.
+    /// The name of the upstream that has the rule. `None` for a rule of the group.
     upstream: Option<String>,
     /// The upstream that the image would have come from.
     source: Option<UpstreamId>,
@@ -24,7 +24,7 @@ pub struct Denial {
     /// Set if a cooldown rule withholds the image because it is too new: the time from which it may be pulled.
     pub held_until: Option<Timestamp>,
     /// The name of the replacement image, if a rule replaced the requested image and that replacement was denied.
-    pub(super) replacement: Option<String>,
+    replacement: Option<String>,
 }
 
 /// Identifies the rule that refused a pull, for the statistics of refused pulls.
@@ -45,7 +45,7 @@ impl Denial {
         Self { upstream, source: Some(view.upstream.id), rule, held_until: None, replacement: None }
     }
 
-    pub(super) fn of_registry(rule: &RegistryRule, source: Option<UpstreamId>) -> Self {
+    pub(super) fn of_group(rule: &GroupRule, source: Option<UpstreamId>) -> Self {
         let rule = Some((rule.number, rule.rule.clone()));
         Self { upstream: None, source, rule, held_until: None, replacement: None }
     }
@@ -53,21 +53,22 @@ impl Denial {
     /// Creates the denial of an image that is too new: a cooldown rule withholds images until they reach a minimum age.
     /// `source` is the upstream that has the image.
     pub fn of_cooldown(held: Held<'_>, source: UpstreamId) -> Self {
-        Self { held_until: Some(held.until), ..Self::of_registry(held.rule, Some(source)) }
+        Self { held_until: Some(held.until), ..Self::of_group(held.rule, Some(source)) }
     }
 
     /// Creates the denial for a tag that `rule` pins to a fixed digest. It is used if neither the cache nor an upstream
     /// has that digest.
-    pub fn of_pin(rule: &RegistryRule) -> Self {
-        Self::of_registry(rule, None)
+    pub fn of_pin(rule: &GroupRule) -> Self {
+        Self::of_group(rule, None)
     }
 
-    pub fn is_of_registry(&self) -> bool {
+    pub fn is_of_group(&self) -> bool {
         self.upstream.is_none()
     }
 
-    pub(super) fn source(&self) -> Option<UpstreamId> {
-        self.source
+    /// Names the denied image, if it is the replacement of the requested one.
+    pub(super) fn of_replacement(self, replacement: Option<String>) -> Self {
+        Self { replacement, ..self }
     }
 }
 
@@ -76,7 +77,7 @@ impl From<&Denial> for RuleRefusal {
         let rule = match (&denial.rule, &denial.upstream) {
             (None, _) => "no allow rule matches".to_owned(),
             (Some((_, rule)), Some(_)) => rule.to_string(),
-            (Some((_, rule)), None) => format!("{REFUSED_BY_REGISTRY}{rule}"),
+            (Some((_, rule)), None) => format!("{REFUSED_BY_GROUP}{rule}"),
         };
         Self { upstream: denial.source, rule: rule.chars().take(COUNTED_RULE_MAX).collect() }
     }
@@ -87,8 +88,7 @@ impl fmt::Display for Denial {
         if let Some(image) = &self.replacement {
             write!(f, "it is replaced by {image}, and ")?;
         }
-        let owner =
-            self.upstream.as_ref().map_or_else(|| "the registry".to_owned(), |name| format!("upstream `{name}`"));
+        let owner = self.upstream.as_ref().map_or_else(|| "the group".to_owned(), |name| format!("upstream `{name}`"));
         let Some((position, rule)) = &self.rule else { return write!(f, "no rule of {owner} allows it") };
         let named = format!("rule {position} of {owner} ({rule})");
         match self.held_until {

@@ -3,8 +3,13 @@
 use std::sync::Arc;
 
 use roadstead_metadata::configuration_watch::Snapshots;
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::time::Timestamp;
 
-use super::{Permit, PullTarget, decide};
+use super::candidate::{Candidates, ImageRequest};
+use super::candidates_of_a_name::candidates;
+use super::permit::Permit;
+use super::registry_access::registry_access;
 use crate::authentication::Principal;
 
 /// The authorisation of a running download. It is checked again after each change of the configuration, but always as
@@ -13,6 +18,9 @@ use crate::authentication::Principal;
 #[derive(Clone)]
 pub struct OngoingPermit {
     permit: Permit,
+    request: ImageRequest,
+    revision: Revision,
+    requested_at: Timestamp,
     snapshots: Arc<Snapshots>,
     principal: Principal,
     /// Whether the gateway's `anonymous_pull` setting applies to the request.
@@ -20,29 +28,41 @@ pub struct OngoingPermit {
 }
 
 impl OngoingPermit {
-    /// Wraps the authorisation of a download, so that it can be checked again after each configuration change. These
-    /// checks ignore tags, so `permit` must be for a pull by digest.
-    pub fn new(permit: Permit, snapshots: Arc<Snapshots>, principal: Principal, anonymous_pull: bool) -> Self {
-        Self { permit, snapshots, principal, anonymous_pull }
+    /// Wraps the permit of one of the `candidates` of a request by digest.
+    pub fn new(
+        candidates: &Candidates,
+        permit: Permit,
+        snapshots: Arc<Snapshots>,
+        principal: Principal,
+        anonymous_pull: bool,
+    ) -> Self {
+        let Candidates { request, revision, now, .. } = candidates;
+        Self {
+            permit,
+            request: request.clone(),
+            revision: *revision,
+            requested_at: *now,
+            snapshots,
+            principal,
+            anonymous_pull,
+        }
     }
 
     /// Returns the download's authorisation, checked again if the configuration has changed. `None` if the client may
     /// no longer pull the repository.
     pub fn current(&mut self) -> Option<&Permit> {
         let snapshot = self.snapshots.current();
-        if !self.permit.is_current(&snapshot) {
-            let target = PullTarget {
-                registry: self.permit.registry_id(),
-                namespace: self.permit.namespace(),
-                repository: self.permit.repository().clone(),
-                tag: None,
-                account: None,
-                now: self.permit.rules().now(),
-            };
+        if self.revision != snapshot.revision {
             let principal = self.principal.renewed(&snapshot);
-            let permit = decide(&snapshot, &principal, target, self.anonymous_pull).ok()?;
+            let access = registry_access(&snapshot, &principal, self.permit.registry_id(), self.anonymous_pull).ok()?;
+            let renewed = candidates(&access, self.request.clone(), self.requested_at).ok()?.list.into_iter();
+            let permits = renewed.map(|one| one.permit).filter(|new| new.repository() == self.permit.repository());
+            let lost = |new: &Permit| {
+                self.permit.registry().upstreams.iter().filter(|old| !new.allows(old.upstream.id)).count()
+            };
             let requester = self.permit.requester();
-            self.permit = permit.for_client(requester.client, requester.slots);
+            self.permit = permits.min_by_key(lost)?.for_client(requester.client, requester.slots);
+            self.revision = snapshot.revision;
         }
         Some(&self.permit)
     }

@@ -52,8 +52,7 @@ pub struct AdoptionReport<'a> {
     lookups: HashMap<PulledImage, Lookup>,
     /// The totals of each week, the newest first. The per-week counts in `teams` have the same order.
     weeks: Vec<AdoptionWeek>,
-    teams: HashMap<GroupId, HashMap<String, Vec<AdoptionCounts>>>,
-    team_count: usize,
+    teams: HashMap<(GroupId, String), Vec<AdoptionCounts>>,
     replaceable: HashMap<(PulledImage, RegistryId, String), Counts>,
     is_complete: bool,
 }
@@ -78,7 +77,6 @@ impl<'a> AdoptionReport<'a> {
             lookups: HashMap::new(),
             weeks: Vec::new(),
             teams: HashMap::new(),
-            team_count: 0,
             replaceable: HashMap::new(),
         }
     }
@@ -170,27 +168,21 @@ impl<'a> AdoptionReport<'a> {
     }
 
     fn add_to_team(&mut self, group: GroupId, name: &str, week: usize, pulls: AdoptionCounts) {
-        let teams = self.teams.entry(group).or_default();
-        if self.team_count < TEAMS_MAX && !teams.contains_key(name) {
-            teams.insert(name.to_owned(), Vec::new());
-            self.team_count += 1;
-        }
-        let Some(weeks) = teams.get_mut(name) else {
+        let key = (group, name.to_owned());
+        if self.teams.len() >= TEAMS_MAX && !self.teams.contains_key(&key) {
             self.is_complete = false;
             return;
-        };
+        }
+        let weeks = self.teams.entry(key).or_default();
         weeks.resize(self.weeks.len(), AdoptionCounts::default());
         weeks[week] = sum(weeks[week], pulls);
     }
 
     pub fn finish(self) -> Adoption {
         let hardened = self.groups.values().flat_map(GroupUpstreams::hardened).map(|view| &view.upstream);
-        let hardened: BTreeMap<_, _> = hardened.map(|upstream| (upstream.id, upstream)).collect();
-        let hardened_upstreams = hardened
-            .into_values()
-            .map(|upstream| HardenedUpstream { id: upstream.id.0, name: upstream.settings.name.clone() });
+        let names: BTreeMap<_, _> = hardened.map(|upstream| (upstream.id.0, upstream.settings.name.clone())).collect();
         Adoption {
-            hardened_upstreams: hardened_upstreams.collect(),
+            hardened_upstreams: names.into_iter().map(|(id, name)| HardenedUpstream { id, name }).collect(),
             total: self.weeks.iter().map(|week| week.counts).fold(AdoptionCounts::default(), sum),
             teams: teams(self.teams, self.weeks.len()),
             weeks: self.weeks.into_iter().rev().collect(),
@@ -224,7 +216,8 @@ fn first_counterpart(lists: &TagLists, image: &PulledImage, candidates: &[Candid
             if let Some(tag) = tag {
                 let upstream_id = candidate.view.upstream.id.0;
                 let image = candidate.repository.to_string();
-                return Lookup::Found(Counterpart { upstream_id, image, tag: tag.to_string(), is_newer });
+                let name = candidate.view.full_name(&candidate.repository);
+                return Lookup::Found(Counterpart { upstream_id, image, name, tag: tag.to_string(), is_newer });
             }
         }
         // The second pass, which accepts a newer version, is skipped if a tag list was unavailable. That list might
@@ -244,15 +237,13 @@ fn sum(one: AdoptionCounts, other: AdoptionCounts) -> AdoptionCounts {
     }
 }
 
-fn teams(by_group: HashMap<GroupId, HashMap<String, Vec<AdoptionCounts>>>, week_count: usize) -> Vec<TeamAdoption> {
+fn teams(by_team: HashMap<(GroupId, String), Vec<AdoptionCounts>>, week_count: usize) -> Vec<TeamAdoption> {
     let mut teams = Vec::new();
-    for (group, of_group) in by_group {
-        for (name, mut weeks) in of_group {
-            weeks.resize(week_count, AdoptionCounts::default());
-            weeks.reverse();
-            let total = weeks.iter().copied().fold(AdoptionCounts::default(), sum);
-            teams.push(TeamAdoption { group_id: group.0, name, total, weeks });
-        }
+    for ((group, name), mut weeks) in by_team {
+        weeks.resize(week_count, AdoptionCounts::default());
+        weeks.reverse();
+        let total = weeks.iter().copied().fold(AdoptionCounts::default(), sum);
+        teams.push(TeamAdoption { group_id: group.0, name, total, weeks });
     }
     teams.sort_by_cached_key(|TeamAdoption { group_id, name, total, .. }| {
         let per_mille = total.replaceable_pulls.saturating_mul(1000) / total.pulls.max(1);
@@ -283,6 +274,7 @@ fn images(
             registry_id: registry.0,
             upstream_id: image.upstream.0,
             image: image.repository.to_string(),
+            name: image.repository.to_string(),
             tag: image.tag.as_ref().map(ToString::to_string),
             counterpart: counterpart.clone(),
             replacement: None,

@@ -1,11 +1,11 @@
-//! Completes the report on the use of hardened (security-minimised) images. For each pulled image, it adds the registry
-//! rules that already apply, and the image name to put into a new `replace` rule.
+//! Completes the report on the use of hardened (security-minimised) images. For each pulled image, it adds the
+//! full name, the rules that already apply, and the image name to put into a new `replace` rule.
 
-use roadstead_api::{Adoption, AppliedRule, Counterpart};
-use roadstead_metadata::snapshot::{RegistryView, Snapshot};
+use roadstead_api::{Adoption, AppliedRule};
+use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
-use roadstead_proto::configuration::rule::{Effect, ImageRules};
-use roadstead_proto::image::name::{RepositoryName, Tag};
+use roadstead_proto::configuration::rule::{ClientRules, Effect, ImageRules};
+use roadstead_proto::image::name::Tag;
 use roadstead_proto::time::Timestamp;
 
 use super::work_limit::WorkLimit;
@@ -14,23 +14,25 @@ pub async fn add(adoption: &mut Adoption, snapshot: &Snapshot, now: Timestamp) {
     let mut work = WorkLimit::default();
     for image in &mut adoption.images {
         let Some(view) = snapshot.registries.get(&RegistryId(image.registry_id)) else { continue };
-        image.replacement = name_in(view, &image.counterpart);
-        let Ok(repository) = image.image.parse() else { continue };
+        image.replacement =
+            view.upstream(UpstreamId(image.counterpart.upstream_id)).map(|_| image.counterpart.tagged());
+        let Some(upstream) = view.upstream(UpstreamId(image.upstream_id)) else { continue };
+        image.name = format!("{}/{}", upstream.host, image.image);
         let tag = image.tag.as_ref().and_then(|tag| tag.parse().ok());
         for one in &mut image.principals {
             let find_rule = || {
-                let rules = ImageRules::of_client(&view.registry.rules, || one.principal.clone(), now);
-                one.rule = applied(&rules.with_name(&repository), &repository, tag.as_ref());
+                let rules = ClientRules::new(&view.rules, &view.registry.name, || one.principal.clone(), now);
+                one.rule = applied(&rules.of_image(&image.name), &image.name, tag.as_ref());
             };
             adoption.is_complete &= work.run(find_rule).await.is_some();
         }
     }
 }
 
-fn applied(rules: &ImageRules, repository: &RepositoryName, tag: Option<&Tag>) -> Option<AppliedRule> {
+fn applied(rules: &ImageRules, name: &str, tag: Option<&Tag>) -> Option<AppliedRule> {
     let found = rules.verdict(tag).or_else(|| Some(rules.warning(tag)?.0))?;
     let rule = &found.rule;
-    let replacement = found.replacement(repository).zip(found.replacement_tag().or(tag));
+    let replacement = found.replacement(name).zip(found.replacement_tag().or(tag));
     matches!(rule.effect, Effect::Deny | Effect::Replace | Effect::Warn).then(|| AppliedRule {
         effect: rule.effect.into(),
         from: rule.from.filter(|from| *from > rules.now()).map(Into::into),
@@ -38,22 +40,4 @@ fn applied(rules: &ImageRules, repository: &RepositoryName, tag: Option<&Tag>) -
             .map(|(name, tag)| format!("{name}:{tag}"))
             .or(rule.instead.as_ref().map(ToString::to_string)),
     })
-}
-
-/// Returns the name by which clients can pull a hardened image through this virtual registry, or `None` if there is no
-/// such name. The name normally begins with the host of the image's upstream. Without the host, an earlier upstream in
-/// the lookup order could serve a different image of that name.
-fn name_in(view: &RegistryView, Counterpart { upstream_id, image, tag, .. }: &Counterpart) -> Option<String> {
-    let id = UpstreamId(*upstream_id);
-    let needs_host = view.upstream(id)?.upstream.settings.needs_host();
-    let is_first = view
-        .upstreams
-        .iter()
-        .find(|view| !view.upstream.settings.needs_host())
-        .is_some_and(|first| first.upstream.id == id);
-    let hosts = view.namespaces.iter().filter(|(_, named)| named.upstream(id).is_some()).map(|(host, _)| host.as_str());
-    match hosts.filter(|host| !is_first && host.contains('.') && !host.contains(':')).min() {
-        Some(host) => Some(format!("{host}/{image}:{tag}")),
-        None => (!needs_host).then(|| format!("{image}:{tag}")),
-    }
 }

@@ -114,7 +114,7 @@ impl TagLists {
     async fn fetch(&self, candidate: &Candidate) {
         let view = Arc::clone(&candidate.view);
         let repository = candidate.repository.clone();
-        let group = view.other_group.unwrap_or(view.upstream.group);
+        let group = view.pulling_group();
         let client = Arc::clone(&self.client);
         let cached = self.cached.clone();
         let failing = self.failing.clone();
@@ -129,24 +129,20 @@ impl TagLists {
             if failing.get(&view.upstream.id).is_some() || client.is_rate_budget_low(&view) {
                 return cached.insert(list_key, TagList::Failed, limits::REFETCH_PAUSE);
             }
-            match list_requests::tags(&client, &view, &repository, &Deadline::of(&requesters, limits::LIST_TIMEOUT))
-                .await
-            {
-                Ok(UpstreamAnswer::Here(mut tags)) => {
-                    tags.sort_unstable();
-                    cached.insert(list_key, TagList::Listed(tags.into()), HARDENED_TAGS_TTL);
-                }
-                Ok(UpstreamAnswer::NotHere(_)) => {
-                    cached.insert(list_key, TagList::Listed(Arc::default()), HARDENED_TAGS_TTL)
-                }
+            let deadline = Deadline::of(&requesters, limits::LIST_TIMEOUT);
+            let mut tags = match list_requests::tags(&client, &view, &repository, &deadline).await {
+                Ok(UpstreamAnswer::Here(tags)) => tags,
+                Ok(UpstreamAnswer::NotHere(_)) => Vec::new(),
                 Err(error) => {
                     if UNLISTED.allows() {
                         warn!(upstream = %view.label, %repository, %error, "a hardened upstream did not list its tags: the adoption report lacks counterparts");
                     }
                     failing.insert(view.upstream.id, (), limits::REFETCH_PAUSE);
-                    cached.insert(list_key, TagList::Failed, limits::REFETCH_PAUSE);
+                    return cached.insert(list_key, TagList::Failed, limits::REFETCH_PAUSE);
                 }
-            }
+            };
+            tags.sort_unstable();
+            cached.insert(list_key, TagList::Listed(tags.into()), HARDENED_TAGS_TTL);
         };
         // The error is ignored. If the fetch task is aborted, no tag list is cached, and the report shows the affected
         // images as not checked.

@@ -192,7 +192,7 @@ async fn test(call: &SettingsCall, target: Target) -> ConnectionTest {
     let sign_in = UpstreamCredentials::of(upstream.settings.credentials.as_ref(), &call.services.keyring);
     let label = Arc::new(Label { name: upstream.settings.url.origin().as_str().to_owned(), ..Label::default() });
     let mut view = UpstreamView::new(upstream, label, sign_in);
-    let saved = stored.and_then(|id| call.common.snapshots.current().upstream(id));
+    let saved = stored.and_then(|id| call.snapshot().upstream(id));
     if let Some(saved) = saved.as_ref().filter(|saved| {
         saved.source == view.source && saved.upstream.settings.token_host == view.upstream.settings.token_host
     }) {
@@ -219,7 +219,7 @@ async fn test(call: &SettingsCall, target: Target) -> ConnectionTest {
 
 /// The largest layer of the image that an upstream has delivered last. Some registries redirect only large blobs.
 async fn known_layer(call: &SettingsCall, upstream: UpstreamId) -> Option<(RepositoryName, Digest)> {
-    let view = call.common.snapshots.current().upstream(upstream)?;
+    let view = call.snapshot().upstream(upstream)?;
     let search = Some("/manifests/sha256:".to_owned());
     let query =
         EntryQuery { upstream, repository: None, search, reserved: false, page: 1, per_page: MANIFESTS_FOR_A_LAYER };
@@ -243,12 +243,11 @@ enum Audience {
 
 async fn connect(call: &SettingsCall, view: &UpstreamView, with_details: bool) -> (ConnectionTest, Audience) {
     let client = &call.services.client;
-    let hides_ports = call.caller.role != Role::Admin
+    let hides_ports = !call.is_admin()
         && on_behalf_of(Some(call.caller.group), client.reveals_network(&view.upstream.settings.url)).await;
     let layer = known_layer(call, view.upstream.id).await;
     let deadline = connection_test::deadline(client, call.caller.group);
-    let reach =
-        if hides_ports || call.caller.role == Role::Admin { NetworkReach::Opened } else { NetworkReach::public() };
+    let reach = if hides_ports || call.is_admin() { NetworkReach::Opened } else { NetworkReach::public() };
     // The allowed networks are enforced during the test, because a name that was public a moment ago may now resolve to
     // an internal address.
     let mut tested = reach.clone().limit(connection_test::run(client, view, layer.as_ref(), &deadline)).await;
@@ -272,7 +271,7 @@ async fn connect(call: &SettingsCall, view: &UpstreamView, with_details: bool) -
         return (result, Audience::Group);
     }
     if !hides_ports {
-        return (result, if call.caller.role == Role::Admin { Audience::Admins } else { Audience::Group });
+        return (result, if call.is_admin() { Audience::Admins } else { Audience::Group });
     }
     if matches!(fault, UpstreamFault::ForeignRealm(_)) {
         // A registry has answered. This text names the setting, but not the host.

@@ -18,7 +18,6 @@ pub(super) fn has_moved(before: &UpstreamSettings, after: &UpstreamSettings, by:
         || ((has_new_token_host || before.auth != after.auth) && by != Role::Admin)
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct CredentialParams {
     username: Option<String>,
     password: Option<Secret>,
@@ -66,21 +65,15 @@ impl CredentialParams {
         has_moved: bool,
         keyring: &Keyring,
     ) -> Result<CredentialChange, ApiError> {
-        let set = |pair: Option<UsernamePassword>| pair.map_or(CredentialChange::Cleared, CredentialChange::Set);
-        match (self.username, self.password) {
-            (username @ Some(_), password @ Some(_)) => Self { username, password }.pair().map(set),
-            _ if has_moved => Ok(CredentialChange::Cleared),
-            (None, None) => Ok(CredentialChange::Kept),
-            (Some(username), None) => {
-                let stored = stored.ok_or_else(|| blank("password"))?;
-                let password = open(stored, keyring)?;
-                Self { username: Some(username), password: Some(password) }.pair().map(set)
-            }
-            (None, Some(password)) => {
-                let username = stored.ok_or_else(|| blank("username"))?.username.clone();
-                Self { username: Some(username), password: Some(password) }.pair().map(set)
-            }
-        }
+        let (username, password) = match (self.username, self.password) {
+            (Some(username), Some(password)) => (username, password),
+            _ if has_moved => return Ok(CredentialChange::Cleared),
+            (None, None) => return Ok(CredentialChange::Kept),
+            (Some(username), None) => (username, open(stored.ok_or_else(|| blank("password"))?, keyring)?),
+            (None, Some(password)) => (stored.ok_or_else(|| blank("username"))?.username.clone(), password),
+        };
+        let pair = Self { username: Some(username), password: Some(password) }.pair()?;
+        Ok(pair.map_or(CredentialChange::Cleared, CredentialChange::Set))
     }
 }
 
@@ -97,8 +90,7 @@ fn open(stored: &Credentials, keyring: &Keyring) -> Result<Secret, ApiError> {
 impl UsernamePassword {
     /// Encrypts the password, for storage in the metadata.
     pub(super) fn seal(self, keyring: &Keyring) -> Result<Credentials, ApiError> {
-        let sealed = keyring.credentials(&self.username, &self.password);
-        sealed.map_err(ApiError::internal)
+        keyring.credentials(&self.username, &self.password).map_err(ApiError::internal)
     }
 }
 

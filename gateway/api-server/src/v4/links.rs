@@ -31,30 +31,26 @@ fn link(call: &Call, configuration: &Configuration) -> Result<Link, ApiError> {
 }
 
 async fn create(call: Call, fields: LinkFields) -> Result<Reply, ApiError> {
-    link_upstream(&call, &fields, LinkScope::SameGroup).await
+    link_upstream(&call, fields, false, ChangeOptions::default()).await
 }
 
 /// Links an upstream that may belong to another group than the registry. Only an admin is authorised for both groups.
 async fn share(call: Call, fields: SharedLinkFields) -> Result<Reply, ApiError> {
     let open_shared_upstreams = fields.open_shared_upstreams.unwrap_or_default();
-    link_upstream(&call, &fields.common, LinkScope::AnyGroup { open_shared_upstreams }).await
+    link_upstream(&call, fields.common, true, ChangeOptions { rules: None, open_shared_upstreams }).await
 }
 
-/// Which upstreams a request may link to a registry.
-enum LinkScope {
-    SameGroup,
-    AnyGroup { open_shared_upstreams: bool },
-}
-
-async fn link_upstream(call: &Call, fields: &LinkFields, scope: LinkScope) -> Result<Reply, ApiError> {
+/// With `across_groups`, the upstream may belong to another group than the registry.
+async fn link_upstream(
+    call: &Call,
+    fields: LinkFields,
+    across_groups: bool,
+    options: ChangeOptions,
+) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let registry = call.registry(&configuration, fields.registry_id)?;
     let upstream = call.upstream(&configuration, fields.upstream_id)?;
     let at_most = call.common.limits.upstreams_per_registry;
-    let (across_groups, options) = match scope {
-        LinkScope::SameGroup => (false, ChangeOptions::default()),
-        LinkScope::AnyGroup { open_shared_upstreams } => (true, ChangeOptions { rules: None, open_shared_upstreams }),
-    };
     let command = Command::Link { registry: registry.id, upstream: upstream.id, at_most, across_groups };
     let (outcome, _) = call.change_with(command, options).await?;
     let Outcome::Linked { link, position } = outcome else { return Err(ApiError::unexpected(&outcome)) };

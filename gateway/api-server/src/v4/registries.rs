@@ -2,9 +2,7 @@
 
 use roadstead_api::spec::{description, name};
 use roadstead_api::{Registry, RegistryFields, RegistryUpstream, RegistryWithUpstreams, v4};
-use roadstead_proto::configuration::token::Role;
 use roadstead_proto::metadata::command::{Command, CreateRegistry, UpdateRegistry};
-use roadstead_proto::metadata::outcome::Outcome;
 
 use crate::call::{Call, find_group};
 use crate::error::ApiError;
@@ -34,19 +32,18 @@ async fn create(call: Call, fields: RegistryFields) -> Result<Reply, ApiError> {
     match find_group(&call.configuration().await?, &group) {
         Ok(existing) => call.authorise(existing.id)?,
         // If the group does not exist, an admin's call creates it. Other callers get 404.
-        Err(_) if call.caller.role == Role::Admin => {}
+        Err(_) if call.is_admin() => {}
         Err(error) => return Err(error),
     }
     let command = Command::CreateRegistry(CreateRegistry {
         group: group.reference().ok_or_else(|| ApiError::invalid("id"))?,
-        create_group: call.caller.role == Role::Admin,
+        create_group: call.is_admin(),
         name: name(&fields.name.unwrap_or_default())?,
         description: fields.description.as_deref().map(description).transpose()?.flatten(),
         at_most: call.common.limits.registries_per_group,
     });
-    let (outcome, configuration) = call.change(command).await?;
-    let Outcome::RegistryCreated { registry, .. } = outcome else { return Err(ApiError::unexpected(&outcome)) };
-    Reply::json(&Registry::from(&call.registry(&configuration, registry.0)?))
+    let (id, configuration) = call.save(command).await?;
+    Reply::json(&Registry::from(&call.registry(&configuration, id)?))
 }
 
 async fn show(call: Call) -> Result<Reply, ApiError> {

@@ -5,10 +5,8 @@ use roadstead_api::{
     UpstreamWithRegistries, v4,
 };
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::token::Role;
 use roadstead_proto::configuration::upstream::{ApprovedSettings, Upstream, UpstreamSettings, UpstreamUrl};
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_upstream::transport::private_addresses::on_behalf_of;
 use tracing::{info, warn};
 use url::Host;
@@ -76,9 +74,8 @@ pub(crate) async fn create_upstream(
     let settings = new_settings(call, fields).await?;
     let at_most = call.common.limits.upstreams_per_registry;
     let command = Command::CreateUpstream { registry: registry.id, settings, at_most };
-    let (outcome, configuration) = call.change(command).await?;
-    let Outcome::UpstreamCreated { upstream, .. } = outcome else { return Err(ApiError::unexpected(&outcome)) };
-    Ok((call.upstream(&configuration, upstream.0)?, configuration))
+    let (id, configuration) = call.save(command).await?;
+    Ok((call.upstream(&configuration, id)?, configuration))
 }
 
 pub(crate) async fn new_settings(call: &SettingsCall, spec: UpstreamSpec) -> Result<UpstreamSettings, ApiError> {
@@ -99,7 +96,7 @@ pub(super) fn credentials(call: &SettingsCall, fields: &ConnectionFields) -> Res
     // `CredentialParams::new` validates the lengths. It runs first, because the lengths bound the cost of searching the
     // password for this server's own secrets.
     let params = CredentialParams::new(fields.clone())?;
-    let snapshot = call.common.snapshots.current();
+    let snapshot = call.snapshot();
     let has_own = |password| has_own_secret(password, &snapshot, &call.services.keyring, &call.services.own_secrets);
     if fields.password.as_ref().is_some_and(|password| has_own(password.expose())) {
         // This is logged as a warning, because the refusal tells the caller that the value is a valid secret.
@@ -117,7 +114,7 @@ pub(crate) async fn permitted(call: &SettingsCall, url: &UpstreamUrl) -> Result<
     let checked = on_behalf_of(Some(call.caller.group), call.services.client.check_address(url));
     let Err(error) = checked.await else { return Ok(()) };
     match url.api("").host() {
-        Some(Host::Domain(host)) if call.caller.role != Role::Admin => {
+        Some(Host::Domain(host)) if !call.is_admin() => {
             info!(request = ?call.request, host, %error, "nothing can be pulled from an upstream: its host name resolves to a closed address");
             Ok(())
         }
@@ -151,7 +148,7 @@ pub(crate) async fn update_upstream(
     if let Some(url) = url.as_ref().filter(|url| !upstream.settings.url.is_same_address(url)) {
         permitted(call, url).await?;
     }
-    let may_claim_names = call.caller.role == Role::Admin || !configuration.is_shared(&upstream);
+    let may_claim_names = call.is_admin() || !configuration.is_shared(&upstream);
     let settings = |upstream: &Upstream| {
         let settings = changed(call, &fields, upstream)?;
         // The settings `owns` and `host_only` decide which image names an upstream serves. If other groups use the
@@ -197,11 +194,32 @@ fn changed(call: &SettingsCall, fields: &UpstreamSpec, upstream: &Upstream) -> R
         ));
     }
     api::check_auth(Some(&upstream.settings), &settings, call.caller.role)?;
-    if has_moved && call.caller.role != Role::Admin {
+    check_host_in_rules(call, upstream, &settings)?;
+    if has_moved && !call.is_admin() {
         settings.approved = ApprovedSettings::default();
     }
 
     Ok(settings)
+}
+
+/// Refuses to change the full names of an upstream's images while rules or pins use them, because those would stop
+/// matching.
+fn check_host_in_rules(call: &Call, upstream: &Upstream, new: &UpstreamSettings) -> Result<(), ApiError> {
+    let (old, new, snapshot) = (upstream.settings.host(), new.host(), call.snapshot());
+    let of_group = snapshot.registries.values().filter(|view| view.registry.group == upstream.group && old != new);
+    let mut losing = of_group.filter(|view| {
+        view.hosts.get(&*old).is_some_and(|at| at.upstreams.iter().all(|one| one.upstream.id == upstream.id))
+    });
+    let rules = losing.next().map(|view| view.rules.to_vec()).unwrap_or_default();
+    match rules.iter().find(|rule| rule.image.as_str().starts_with(&format!("{old}/"))) {
+        Some(rule) => Err(ApiError::field(
+            "stands_for",
+            format_args!(
+                "must be {old} while the rule `{rule}` names that host, which would become {new}; or remove the rule first"
+            ),
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Updates an upstream. The closure `settings` computes the new settings from the upstream's current state. Retries if

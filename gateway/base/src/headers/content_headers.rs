@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::media_type::OCTET_STREAM;
 
-use crate::headers::cache_status::CacheStatus;
+use super::cache_status::CacheStatus;
 
 /// The header for the digest of a body (distribution API).
 pub const DOCKER_CONTENT_DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");

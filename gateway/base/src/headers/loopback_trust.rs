@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use http::header::{HOST, ORIGIN};
+use http::header::{FORWARDED, HOST, ORIGIN, VIA};
 use http::request::Parts;
 use http::uri::Authority;
 use http::{HeaderMap, HeaderName};
@@ -11,14 +11,8 @@ use http::{HeaderMap, HeaderName};
 use super::client_address::{FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO};
 
 /// Headers that proxies add to requests.
-const FORWARDING: [HeaderName; 6] = [
-    FORWARDED_FOR,
-    FORWARDED_HOST,
-    FORWARDED_PROTO,
-    http::header::FORWARDED,
-    http::header::VIA,
-    HeaderName::from_static("x-real-ip"),
-];
+const FORWARDING: [HeaderName; 6] =
+    [FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO, FORWARDED, VIA, HeaderName::from_static("x-real-ip")];
 
 /// Whether a request has headers that proxies add.
 fn is_forwarded(headers: &HeaderMap) -> bool {

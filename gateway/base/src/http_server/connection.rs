@@ -2,10 +2,10 @@
 
 use std::convert::Infallible;
 use std::future::poll_fn;
-use std::io;
 use std::net::IpAddr;
+use std::ops::{Deref, DerefMut};
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, ready};
 
@@ -14,18 +14,17 @@ use axum::response::IntoResponse as _;
 use bytes::Bytes;
 use futures::task::AtomicWaker;
 use http::header::{CONTENT_LENGTH, CONTENT_SECURITY_POLICY, X_CONTENT_TYPE_OPTIONS};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body::{Body as _, Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use roadstead_proto::image::digest::encode_hex;
-use roadstead_proto::records::story::search_terms::is_request_id;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use roadstead_rpc::Connection;
 use tracing::debug;
 
 use super::request::{Authorized, IncomingRequest, RequestHandler};
+use super::request_id::{REQUEST_ID, request_id};
 use super::tls_and_proxy_protocol::{Established, ListenerTransport, tcp_of};
 use super::unread_answers::{AnswerBudgets, HasOwnBudget, UnreadFrame};
 use crate::headers::client_address::OverTls;
@@ -37,8 +36,6 @@ const REQUEST_HEADERS_MAX_BYTES: usize = 32 * 1024;
 /// The maximum size of a response's headers. A limit is needed because no memory budget covers headers, and a client
 /// can inflate them: `Location` and `Link` repeat the URL of the request.
 const RESPONSE_HEADERS_MAX_BYTES: usize = 8 * 1024;
-
-const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
 /// A `Content-Security-Policy` that blocks all active content. It is for responses that are not web pages, in case a
 /// browser displays one anyway.
@@ -106,14 +103,18 @@ pub(super) struct ClientConnection {
 
 impl ClientConnection {
     pub(super) fn new(handler: Arc<dyn RequestHandler>, requests: Running, budgets: AnswerBudgets) -> Arc<Self> {
-        let authorized = Authorized::default();
-        let begun = AtomicU32::new(0);
-        let ended = AtomicU32::new(0);
-        let progress = AtomicU32::new(0);
-        let close_mode = AtomicU8::new(0);
-        let task = AtomicWaker::new();
-        let body_failed = AtomicBool::new(false);
-        Arc::new(Self { handler, requests, budgets, authorized, begun, ended, progress, close_mode, task, body_failed })
+        Arc::new(Self {
+            handler,
+            requests,
+            budgets,
+            authorized: Authorized::default(),
+            begun: AtomicU32::new(0),
+            ended: AtomicU32::new(0),
+            progress: AtomicU32::new(0),
+            close_mode: AtomicU8::new(0),
+            task: AtomicWaker::new(),
+            body_failed: AtomicBool::new(false),
+        })
     }
 
     /// Whether no request is running.
@@ -154,7 +155,7 @@ impl ClientConnection {
     /// Serves the connection until it ends.
     pub(super) async fn serve(
         self: Arc<Self>,
-        stream: Box<dyn roadstead_rpc::Connection>,
+        stream: Box<dyn Connection>,
         peer: IpAddr,
         transport: ListenerTransport,
     ) {
@@ -169,7 +170,7 @@ impl ClientConnection {
     }
 
     async fn serve_http(self: Arc<Self>, Established { stream, client, is_tls }: Established) {
-        let stream = ClientStream { stream, connection: Arc::clone(&self) };
+        let stream = Pin::new(ClientStream { stream, connection: Arc::clone(&self) });
         let connection = Arc::clone(&self);
         let service = service_fn(move |request| Arc::clone(&connection).handle(request, client, is_tls));
         let mut http = pin!(PROTOCOL.serve_connection(TokioIo::new(stream), service));
@@ -345,26 +346,10 @@ impl http_body::Body for RunningBody {
     }
 }
 
-/// Returns the client's `X-Request-Id` if it has a valid form, and otherwise generates an id.
-fn request_id(headers: &HeaderMap) -> HeaderValue {
-    let client_id = headers.get(REQUEST_ID).filter(|value| is_request_id(value.as_bytes()));
-    client_id.cloned().unwrap_or_else(next_id)
-}
-
-/// Generates a request id from a counter that starts at a random value, so that ids also differ between processes. A
-/// random value for each id would cost a system call per request.
-fn next_id() -> HeaderValue {
-    // If the system provides no random number, the counter starts at 0. Two processes may then produce equal ids, which
-    // is better than failing the request.
-    static LAST: LazyLock<AtomicU64> = LazyLock::new(|| AtomicU64::new(getrandom::u64().unwrap_or_default()));
-    let hex = encode_hex(&LAST.fetch_add(1, Ordering::Relaxed).to_be_bytes());
-    HeaderValue::from_maybe_shared(Bytes::from(hex)).unwrap_or(HeaderValue::from_static("-"))
-}
-
 /// The stream of a connection. Over HTTP/1.0, a body without a length counts as complete when the connection closes
 /// (RFC 9112 §8). If such a body fails, the stream is therefore reset and not closed.
 struct ClientStream {
-    stream: Box<dyn roadstead_rpc::Connection>,
+    stream: Box<dyn Connection>,
     connection: Arc<ClientConnection>,
 }
 
@@ -378,34 +363,17 @@ impl Drop for ClientStream {
     }
 }
 
-impl AsyncRead for ClientStream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(cx, buffer)
+/// With this, `Pin<ClientStream>` implements `AsyncRead` and `AsyncWrite` by those of the stream.
+impl Deref for ClientStream {
+    type Target = Box<dyn Connection>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.stream
     }
 }
 
-impl AsyncWrite for ClientStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        pieces: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, pieces)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+impl DerefMut for ClientStream {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.stream
     }
 }

@@ -6,6 +6,7 @@ mod connection;
 mod idle_and_stalled_connections;
 mod request;
 pub mod request_body;
+pub(super) mod request_id;
 mod tls_and_proxy_protocol;
 mod unread_answers;
 
@@ -20,7 +21,7 @@ use futures::future::BoxFuture;
 use idle_and_stalled_connections::OpenConnections;
 use roadstead_proto::limits;
 use tokio::net::TcpListener;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::warn;
@@ -51,67 +52,58 @@ impl Listener for TcpListener {
 /// Serves connections until `stop` is cancelled, and then waits at most `drain_timeout` for the running requests.
 /// `requests` counts the running requests.
 pub fn serve(
-    listener: Box<dyn Listener>,
-    transport: ListenerTransport,
-    handler: Arc<dyn RequestHandler>,
-    requests: Running,
-    stop: CancellationToken,
-    drain_timeout: Duration,
-) -> BoxFuture<'static, ()> {
-    Box::pin(accept_all(listener, transport, handler, requests, stop, drain_timeout))
-}
-
-async fn accept_all(
     mut listener: Box<dyn Listener>,
     transport: ListenerTransport,
     handler: Arc<dyn RequestHandler>,
     requests: Running,
     stop: CancellationToken,
     drain_timeout: Duration,
-) {
-    let mut connections = OpenConnections::default();
-    let budgets = AnswerBudgets::default();
-    let tasks = TaskTracker::new();
-    // Accept errors are logged at a limited rate, because they can repeat ten times a second until an operator acts.
-    let failure_log = LogLimit::new();
-    let mut failures = 0_u64;
-    let mut checks = tokio::time::interval(limits::CONNECTION_CHECK_INTERVAL);
-    checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        let accepted = tokio::select! {
-            () = stop.cancelled() => break,
-            _ = checks.tick(), if !connections.is_empty() => {
-                connections.close_idle(Instant::now());
-                continue;
-            }
-            accepted = listener.accept() => accepted,
-        };
-        match accepted {
-            Ok((stream, peer)) => {
-                let connection = ClientConnection::new(Arc::clone(&handler), requests.clone(), budgets.clone());
-                // An IPv4 client of an IPv6 listener counts as an IPv4 client.
-                let client = peer.ip().to_canonical();
-                connections.add(Arc::clone(&connection), client.into(), Instant::now());
-                tasks.spawn(connection.serve(stream, client, transport.clone()));
-            }
-            Err(error) => {
-                let closed = connections.make_room(Instant::now());
-                failures += 1;
-                if failure_log.allows() {
-                    let times = std::mem::take(&mut failures);
-                    warn!(%error, times, closed, "connections could not be accepted, so idle ones were closed: if too many files are open, raise the limit (ulimit -n)");
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut connections = OpenConnections::default();
+        let budgets = AnswerBudgets::default();
+        let tasks = TaskTracker::new();
+        // Accept errors are logged at a limited rate, because they can repeat ten times a second until an operator acts.
+        let failure_log = LogLimit::new();
+        let mut failures = 0_u64;
+        let mut checks = interval(limits::CONNECTION_CHECK_INTERVAL);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let accepted = tokio::select! {
+                () = stop.cancelled() => break,
+                _ = checks.tick(), if !connections.is_empty() => {
+                    connections.close_idle(Instant::now());
+                    continue;
                 }
-                tokio::time::sleep(limits::ACCEPT_PAUSE).await;
+                accepted = listener.accept() => accepted,
+            };
+            match accepted {
+                Ok((stream, peer)) => {
+                    let connection = ClientConnection::new(Arc::clone(&handler), requests.clone(), budgets.clone());
+                    // An IPv4 client of an IPv6 listener counts as an IPv4 client.
+                    let client = peer.ip().to_canonical();
+                    connections.add(Arc::clone(&connection), client.into(), Instant::now());
+                    tasks.spawn(connection.serve(stream, client, transport.clone()));
+                }
+                Err(error) => {
+                    let closed = connections.make_room(Instant::now());
+                    failures += 1;
+                    if failure_log.allows() {
+                        let times = std::mem::take(&mut failures);
+                        warn!(%error, times, closed, "connections could not be accepted, so idle ones were closed: if too many files are open, raise the limit (ulimit -n)");
+                    }
+                    sleep(limits::ACCEPT_PAUSE).await;
+                }
             }
         }
-    }
-    drop(listener);
-    connections.close(CloseMode::Gracefully);
-    tasks.close();
-    if tokio::time::timeout(drain_timeout, tasks.wait()).await.is_err() {
-        warn!(timeout = ?drain_timeout, "connections are still open at the end of the drain timeout: they are closed");
-        connections.close(CloseMode::AtOnce);
-    }
+        drop(listener);
+        connections.close(CloseMode::Gracefully);
+        tasks.close();
+        if tokio::time::timeout(drain_timeout, tasks.wait()).await.is_err() {
+            warn!(timeout = ?drain_timeout, "connections are still open at the end of the drain timeout: they are closed");
+            connections.close(CloseMode::AtOnce);
+        }
+    })
 }
 
 #[cfg(test)]

@@ -14,8 +14,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use roadstead_proto::configuration::registry::GroupId;
 
+use super::concurrency::ConcurrencyLimits;
 use crate::headers::client_address::ClientNetwork;
-use crate::limits::concurrency::ConcurrencyLimits;
 
 /// Memory for all responses and requests that are being read.
 const BUFFERS_MAX: usize = 128 * 1024 * 1024;

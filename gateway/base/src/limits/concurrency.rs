@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId};
 use roadstead_proto::configuration::upstream::SourceId;
 use tokio::sync::{oneshot, watch};
@@ -117,6 +117,7 @@ impl Requesters {
 }
 
 /// A fair concurrency limit. Clones share their slots.
+#[derive(Clone)]
 pub struct ConcurrencyLimits<K>(Arc<Mutex<Limits<K>>>);
 
 struct Limits<K> {
@@ -149,12 +150,6 @@ impl<K> fmt::Debug for ConcurrencyLimits<K> {
     }
 }
 
-impl<K> Clone for ConcurrencyLimits<K> {
-    fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0))
-    }
-}
-
 struct Held<K: Clone + Eq + Hash> {
     limits: ConcurrencyLimits<K>,
     key: K,
@@ -162,7 +157,7 @@ struct Held<K: Clone + Eq + Hash> {
 
 impl<K: Clone + Eq + Hash> Drop for Held<K> {
     fn drop(&mut self) {
-        self.limits.lock().release(&self.key);
+        self.limits.0.lock().release(&self.key);
     }
 }
 
@@ -177,14 +172,8 @@ impl<K: Clone + Eq + Hash> Drop for Queued<K> {
     fn drop(&mut self) {
         self.granted.close();
         if self.granted.try_recv().is_ok() {
-            self.limits.lock().release(&self.key);
+            self.limits.0.lock().release(&self.key);
         }
-    }
-}
-
-impl<K> ConcurrencyLimits<K> {
-    fn lock(&self) -> MutexGuard<'_, Limits<K>> {
-        self.0.lock()
     }
 }
 
@@ -243,14 +232,14 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> ConcurrencyLimits<K> {
 
     /// Changes the total number of slots. Slots in use stay valid, even if they exceed the new total.
     pub fn resize(&self, total: usize) {
-        let mut limits = self.lock();
+        let mut limits = self.0.lock();
         limits.total = total;
         while limits.grant_next() {}
     }
 
     /// Whether requests wait for a slot.
     pub fn has_queue(&self) -> bool {
-        !self.lock().waiting.is_empty()
+        !self.0.lock().waiting.is_empty()
     }
 
     /// Whether another clone of this limit exists. That is the case while any slot is held, because each slot has a
@@ -265,7 +254,7 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> ConcurrencyLimits<K> {
 
     /// Returns a slot if one is free now.
     pub fn try_take(&self, key: &K) -> Option<Slot> {
-        let mut limits = self.lock();
+        let mut limits = self.0.lock();
         if !limits.is_free_for(key) {
             return None;
         }
@@ -276,7 +265,7 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> ConcurrencyLimits<K> {
 
     pub async fn take(&self, key: &K) -> Slot {
         let granted = {
-            let mut limits = self.lock();
+            let mut limits = self.0.lock();
             let queue = limits.waiting.iter().position(|(other, _)| other == key);
             if queue.is_none() && limits.is_free_for(key) {
                 limits.take(key);
@@ -434,7 +423,7 @@ mod tests {
         requesters.add(&few);
         assert!(slot.now_or_never().is_some());
         drop(held);
-        assert!(limits.lock().running.is_empty() && !limits.has_queue());
+        assert!(limits.0.lock().running.is_empty() && !limits.has_queue());
     }
 
     #[tokio::test]
@@ -462,6 +451,6 @@ mod tests {
         // A slot that was granted but not received is returned.
         drop(first);
         assert!(second.now_or_never().is_some());
-        assert!(limits.lock().running.is_empty() && limits.lock().waiting.is_empty());
+        assert!(limits.0.lock().running.is_empty() && limits.0.lock().waiting.is_empty());
     }
 }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use quick_cache::sync::DefaultLifecycle;
 use quick_cache::{OptionsBuilder, Weighter};
 
-use crate::memory::hasher::SeededHasher;
+use super::hasher::SeededHasher;
 
 #[derive(Clone)]
 struct StoredEntry {

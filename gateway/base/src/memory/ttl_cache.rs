@@ -8,7 +8,7 @@ use std::time::Duration;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::time::Monotonic;
 
-use crate::memory::bounded_cache::Cache;
+use super::bounded_cache::Cache;
 
 /// An upstream's answer and how long it is valid. The validity starts when the upstream gave the answer, and reading
 /// the answer does not extend it.

@@ -57,7 +57,7 @@ fn descriptor(text: &RawValue, kind: ContentKind) -> Option<Descriptor> {
 /// descriptors are skipped, and at most [`DESCRIPTORS_PER_MANIFEST`] are returned. Content beyond that limit can still
 /// be pulled, but the cache does not know in advance which upstream has it.
 pub fn children(bytes: &[u8]) -> Vec<Descriptor> {
-    let Ok(outline) = serde_json::from_slice::<ManifestOutline<'_>>(bytes) else { return Vec::new() };
+    let outline = ManifestOutline::of(bytes);
     let manifests =
         outline.manifests.unwrap_or_default().0.into_iter().map(|child| descriptor(child, ContentKind::Manifest));
     let blobs = outline
@@ -79,7 +79,7 @@ pub fn remote_blobs(bytes: &[u8]) -> Vec<Descriptor> {
     let is_remote = |child: &RawValue| {
         serde_json::from_str::<Source>(child.get()).is_ok_and(|Source { urls }| urls.is_none_or(|urls| urls.is_empty()))
     };
-    let Ok(outline) = serde_json::from_slice::<ManifestOutline<'_>>(bytes) else { return Vec::new() };
+    let outline = ManifestOutline::of(bytes);
     let lists = [outline.layers, outline.blobs].into_iter().flatten();
     let blobs = outline.config.into_iter().chain(lists.flat_map(|list| list.0));
     blobs.filter(|child| is_remote(child)).filter_map(|child| descriptor(child, ContentKind::Blob)).collect()
@@ -108,7 +108,7 @@ pub fn index_entries(bytes: &[u8]) -> Vec<IndexEntry> {
         digest: String,
         platform: Option<EntryPlatform>,
     }
-    let outline: ManifestOutline<'_> = serde_json::from_slice(bytes).unwrap_or_default();
+    let outline = ManifestOutline::of(bytes);
     let entry = |entry: &RawValue| {
         let Entry { digest, platform } = serde_json::from_str(entry.get()).ok()?;
         let platform = platform.filter(|platform| *platform != EntryPlatform::default());
@@ -117,17 +117,60 @@ pub fn index_entries(bytes: &[u8]) -> Vec<IndexEntry> {
     outline.manifests.unwrap_or_default().0.into_iter().filter_map(entry).collect()
 }
 
-/// Prefixes of the media types of layers that describe another image: attestations, and cosign's signatures.
-const STATEMENT_TYPES: [&str; 3] = ["application/vnd.in-toto", "application/vnd.dsse.", "application/vnd.dev.cosign."];
+/// Prefixes of the media types of layers that describe another image: signatures, attestations and bills of materials.
+const STATEMENT_TYPES: [&str; 10] = [
+    "application/cose",
+    "application/jose",
+    "application/spdx",
+    "application/vnd.cyclonedx",
+    "application/vnd.dev.cosign.",
+    "application/vnd.dev.sigstore.",
+    "application/vnd.dsse.",
+    "application/vnd.in-toto",
+    "application/vnd.syft",
+    "text/spdx",
+];
+
+impl<'a> ManifestOutline<'a> {
+    /// The outline is empty if `bytes` cannot be parsed.
+    fn of(bytes: &'a [u8]) -> Self {
+        serde_json::from_slice(bytes).unwrap_or_default()
+    }
+
+    fn is_statement(&self) -> bool {
+        let has_statement_type = |layer: &&RawValue| {
+            let layer = descriptor(layer, ContentKind::Blob);
+            layer.is_some_and(|layer| STATEMENT_TYPES.iter().any(|start| layer.media_type.as_str().starts_with(start)))
+        };
+        let layers = self.layers.as_ref().map_or(&[][..], |layers| &layers.0);
+        self.manifests.is_none() && !layers.is_empty() && layers.iter().all(has_statement_type)
+    }
+}
+
+/// Whether all layers of a manifest are signatures, attestations or bills of materials. The field
+/// `subject` proves nothing, because a publisher can add it to any image.
+pub fn is_statement(bytes: &[u8]) -> bool {
+    ManifestOutline::of(bytes).is_statement()
+}
+
+/// Whether the manifest names the configuration of an image or a chart. Then a client may run it, whatever its layers
+/// claim to be. All values are searched, because clients in Go accept field names in any case.
+pub fn may_run(bytes: &[u8]) -> bool {
+    let text = serde_json::from_slice::<serde_json::Value>(bytes).unwrap_or_default().to_string();
+    ["image.config", "container.image", "helm.config"].iter().any(|config| text.contains(config))
+}
+
+/// Whether the manifest is an index, and no client could also read it as an image.
+pub fn is_only_index(bytes: &[u8]) -> bool {
+    serde_json::from_slice::<Shape<'_>>(bytes)
+        .is_ok_and(|shape| shape.manifests.is_some() && shape.layers.is_none() && shape.fs_layers.is_none())
+}
 
 /// Whether the manifest describes a single image or another artifact, such as a Helm chart. False for an index, and for
 /// signatures, attestations and other referrers, which clients download in addition to an image.
 pub fn is_image(bytes: &[u8]) -> bool {
-    let outline: ManifestOutline<'_> = serde_json::from_slice(bytes).unwrap_or_default();
-    let first_layer = outline.layers.and_then(|layers| descriptor(layers.0.first()?, ContentKind::Blob));
-    let is_statement = first_layer
-        .is_some_and(|layer| STATEMENT_TYPES.iter().any(|start| layer.media_type.as_str().starts_with(start)));
-    outline.manifests.is_none() && outline.subject.is_none() && !is_statement
+    let outline = ManifestOutline::of(bytes);
+    outline.manifests.is_none() && outline.subject.is_none() && !outline.is_statement()
 }
 
 /// Records which of the typical manifest fields are present in a JSON object, whatever their values are.
@@ -181,7 +224,7 @@ pub fn is_signed_schema_1(bytes: &[u8]) -> bool {
 /// The media type of a manifest that an upstream sent without one: as stated in the manifest, otherwise derived from
 /// its fields.
 pub fn media_type(bytes: &[u8]) -> MediaType {
-    let outline: ManifestOutline<'_> = serde_json::from_slice(bytes).unwrap_or_default();
+    let outline = ManifestOutline::of(bytes);
     let stated = outline.media_type.and_then(|text| text.parse().ok());
     let by_shape = if outline.manifests.is_some_and(|list| !list.0.is_empty()) {
         media_type::OCI_INDEX
@@ -213,6 +256,21 @@ mod tests {
             (r#"{"manifests":[]}"#.to_owned(), false),
         ] {
             assert_eq!(is_image(manifest.as_bytes()), expected, "{manifest}");
+        }
+    }
+
+    #[test]
+    fn a_manifest_is_a_statement_only_by_the_types_of_all_its_layers() {
+        let layer = |kind| format!(r#"{{"mediaType":"{kind}","digest":"{DIGEST}","size":1}}"#);
+        let [statement, files] = ["application/vnd.in-toto+json", "application/vnd.oci.image.layer.v1.tar"].map(layer);
+        for (manifest, expected) in [
+            (format!(r#"{{"layers":[{statement},{statement}]}}"#), true),
+            (format!(r#"{{"layers":[{statement},{files}]}}"#), false),
+            (format!(r#"{{"layers":[{files}],"subject":{{}}}}"#), false),
+            (format!(r#"{{"layers":[{statement}],"manifests":[]}}"#), false),
+            (r#"{"layers":[]}"#.to_owned(), false),
+        ] {
+            assert_eq!(is_statement(manifest.as_bytes()), expected, "{manifest}");
         }
     }
 

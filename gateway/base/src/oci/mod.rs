@@ -2,5 +2,3 @@
 
 pub mod manifest;
 pub mod pull_path;
-pub mod registry_for_prefix;
-pub mod upstream_for_host;

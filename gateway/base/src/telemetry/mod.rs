@@ -3,7 +3,7 @@
 pub mod expiry_warnings;
 pub mod log_limit;
 pub mod steps;
-pub mod trace_export;
+pub mod trace_sampling_and_export;
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal as _};
@@ -46,7 +46,7 @@ pub fn init_tracing(format: LogFormat) {
         eprintln!("RUST_LOG={value} is ignored: {error}");
         default_filter()
     });
-    let lines = fmt::layer().with_writer(|| OneLine(std::io::stderr())).with_ansi(std::io::stderr().is_terminal());
+    let lines = fmt::layer().with_writer(|| OneLine(io::stderr())).with_ansi(io::stderr().is_terminal());
     let lines = match format {
         LogFormat::Text => lines.boxed(),
         LogFormat::Json => lines.json().boxed(),
@@ -120,6 +120,10 @@ pub struct Telemetry {
 #[error("the metrics cannot be exported: {0}")]
 pub struct TelemetryError(String);
 
+fn not_exported(error: impl ToString) -> TelemetryError {
+    TelemetryError(error.to_string())
+}
+
 impl Telemetry {
     /// Creates a meter whose metrics [`Telemetry::render`] returns.
     pub fn new() -> Result<Self, TelemetryError> {
@@ -128,12 +132,12 @@ impl Telemetry {
             .with_registry(registry.clone())
             .scope_info_enabled(false)
             .build()
-            .map_err(|error| TelemetryError(error.to_string()))?;
+            .map_err(not_exported)?;
         let provider = SdkMeterProvider::builder()
             .with_reader(exporter)
             .with_resource(Resource::builder_empty().with_service_name("roadstead").build())
             .build();
-        let expiries = Expiries::new(&registry).map_err(|error| TelemetryError(error.to_string()))?;
+        let expiries = Expiries::new(&registry).map_err(not_exported)?;
         Ok(Self { registry, provider, expiries, token: None })
     }
 
@@ -149,7 +153,7 @@ impl Telemetry {
 
     /// Exports the metrics of a Prometheus collector, in addition to those of the OpenTelemetry meter.
     pub fn register(&self, collector: impl Collector + 'static) -> Result<(), TelemetryError> {
-        self.registry.register(Box::new(collector)).map_err(|error| TelemetryError(error.to_string()))
+        self.registry.register(Box::new(collector)).map_err(not_exported)
     }
 
     /// The certificates and tokens whose expiry the metrics and the log report.
@@ -160,9 +164,7 @@ impl Telemetry {
     /// Renders all metrics in the Prometheus text format.
     pub fn render(&self) -> Result<Vec<u8>, TelemetryError> {
         let mut text = Vec::new();
-        TextEncoder::new()
-            .encode(&self.registry.gather(), &mut text)
-            .map_err(|error| TelemetryError(error.to_string()))?;
+        TextEncoder::new().encode(&self.registry.gather(), &mut text).map_err(not_exported)?;
         Ok(text)
     }
 

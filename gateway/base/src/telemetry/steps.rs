@@ -54,12 +54,18 @@ pub fn redirected(upstream: &str) -> Step {
 }
 
 pub fn replaced(requested: &str, replacement: &str, rule: usize) -> Step {
-    Step::new(format!("Rule {rule} of the registry replaces {requested} with {replacement}."))
+    Step::new(format!("Rule {rule} of the group replaces {requested} with {replacement}."))
 }
 
 /// The sentence for a rule that chooses which digest is served for a tag.
 pub fn chosen(rule: impl Display, digest: impl Display) -> Step {
     Step::new(format!("By {rule}, the tag stands for {digest}."))
+}
+
+pub fn taken_over(previous: &str) -> Step {
+    Step::new(format!(
+        "Another upstream has a new image of this name. A cooldown holds it, so the name keeps {previous}."
+    ))
 }
 
 pub fn held(digest: impl Display, until: &str) -> Step {
@@ -121,8 +127,8 @@ pub fn not_here(upstream: &str) -> Step {
     Step::new(format!("Upstream `{upstream}` does not have it."))
 }
 
-pub fn else_official(repository: &str) -> Step {
-    Step::new(format!("If no upstream has it, the name means {repository} of Docker Hub."))
+pub fn else_means(name: &str) -> Step {
+    Step::new(format!("If none of them has it, the name means {name}."))
 }
 
 /// The sentence for an upstream that denies access. It names both possible reasons, because many registries also deny

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use roadstead_proto::cache::entry::EntryRef;
+use roadstead_proto::cache::entry::{BlobLocation, ContentAccess, EntryRef};
 use roadstead_proto::cache::lease::{
     AcquireRequest, Acquired, Completion, GatewayId, Holder, KEEP_ALIVE_EVERY, LeaseKey, SESSION_TTL, SessionId,
 };
@@ -61,16 +61,21 @@ pub enum LeaseResponse {
     /// Another gateway holds the lease.
     HeldElsewhere(Holder),
     /// No download is needed, because the content is already in the object store.
-    Stored(Box<(roadstead_proto::cache::entry::BlobLocation, roadstead_proto::cache::entry::ContentAccess)>),
+    Stored(Box<(BlobLocation, ContentAccess)>),
 }
 
 impl Session {
     pub fn new(leases: Arc<dyn Leases>, registration: Registration, random: fn() -> u64) -> Self {
-        let fleet = ArcSwap::default();
-        let is_unavailable = AtomicBool::new(false);
-        let recovered = Notify::new();
-        let ended = watch::Sender::new(SessionId(0));
-        Self { leases, registration, fleet, is_unavailable, random, recovered, ended, current: Mutex::new(None) }
+        Self {
+            leases,
+            registration,
+            fleet: ArcSwap::default(),
+            is_unavailable: AtomicBool::new(false),
+            random,
+            recovered: Notify::new(),
+            ended: watch::Sender::new(SessionId(0)),
+            current: Mutex::new(None),
+        }
     }
 
     pub fn gateway(&self) -> &GatewayId {

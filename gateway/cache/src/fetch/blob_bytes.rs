@@ -68,7 +68,7 @@ impl BodyFailure {
 
 /// Where the bytes of a blob are read from: a stored object or a running download. A request for several ranges opens
 /// each with a clone of this value.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct BlobSource {
     /// The upstream whose cache holds the blob.
     pub upstream: UpstreamId,
@@ -78,7 +78,7 @@ pub struct BlobSource {
     pub(super) origin: ByteOrigin,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(super) enum ByteOrigin {
     /// A stored object. It is not deleted before the last clone of this value is dropped.
     Stored(BlobLocation, Arc<StoredRead>),
@@ -138,7 +138,7 @@ impl BlobSource {
         };
         // The cache status is determined after the download has begun, because only then is it known whether the bytes
         // come from the upstream or from another region's bucket.
-        let status = download.cache_status(is_first || !download.target().is_of(upstream, &target.repository));
+        let status = download.cache_status(is_first || !download.target.is_of(upstream, &target.repository));
         Ok(UpstreamAnswer::Here(Self {
             upstream,
             size,
@@ -168,7 +168,7 @@ impl BlobSource {
     pub(super) fn kept_object(&self) -> Option<ObjectKey> {
         match &self.origin {
             ByteOrigin::Stored(location, _) => Some(location.key),
-            ByteOrigin::Download(download, ..) => download.spool().kept_object(),
+            ByteOrigin::Download(download, ..) => download.spool.kept_object(),
         }
     }
 

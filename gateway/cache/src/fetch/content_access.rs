@@ -61,10 +61,9 @@ impl ContentAccessChecker {
         looked_up: &DigestLookup,
     ) -> UpstreamAnswer<Option<AccessibleContent>> {
         let reader = AdmittedReader { target: target.clone(), began: looked_up.revision };
-        match self.confirms(target, looked_up.stored_size).await {
-            Admission::Admitted => UpstreamAnswer::Here(self.record(&reader).await),
-            Admission::MustDownload => UpstreamAnswer::Here(None),
-            Admission::NotHere(miss) => UpstreamAnswer::NotHere(miss),
+        match self.probe(target, looked_up.stored_size).await {
+            UpstreamAnswer::Here(Some(_)) => UpstreamAnswer::Here(self.record(&reader).await),
+            unconfirmed => unconfirmed.map(|_| None),
         }
     }
 
@@ -112,11 +111,11 @@ impl ContentAccessChecker {
         if let Some(location) = content.location {
             // The download's temporary file has become the stored object, and slow clients may still be reading that
             // file. This protects the object from deletion until they finish.
-            download.spool().keep(self.objects.hold(location.key));
+            download.spool.keep(self.objects.hold(location.key));
             download.set_storage_result(StorageResult::Stored(location));
         }
-        let BlobTarget { view, repository, digest, .. } = download.target();
-        self.metadata.insert_if_current(download.generation(), view, repository, digest, content);
+        let BlobTarget { view, repository, digest, .. } = &download.target;
+        self.metadata.insert_if_current(download.generation, view, repository, digest, content);
         self.record_readers(download).await;
     }
 

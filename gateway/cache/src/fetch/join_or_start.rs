@@ -71,16 +71,16 @@ struct DownloadGuard {
 impl Drop for DownloadGuard {
     fn drop(&mut self) {
         if self.download.has_no_bytes() && !self.download.is_refused() {
-            self.downloads.metadata.failures.download_failed(self.download.target().entry());
+            self.downloads.metadata.failures.download_failed(self.download.target.entry());
         }
         if let Some(cause) = self.download.damage() {
-            let target = self.download.target();
+            let target = &self.download.target;
             self.downloads.metadata.failures.download_damaged(&target.view, target.entry(), cause);
         }
         self.downloads.remove(&self.download);
         // Fails the download if its task ended without a result. A download that has a result keeps it.
         self.download.abandon();
-        self.download.priority().end();
+        self.download.priority.end();
     }
 }
 
@@ -135,7 +135,7 @@ impl RunningDownloads {
     /// Removes `download` from the map of running downloads. A newer download of the same blob is left in the map.
     pub(super) fn remove(&self, download: &Arc<Download>) {
         let mut running = self.running.lock();
-        for repository in [None, key(download.target(), SharedBy::Repository).2] {
+        for repository in [None, key(&download.target, SharedBy::Repository).2] {
             let key = (download.source.clone(), download.digest(), repository);
             if running.get(&key).is_some_and(|current| Arc::ptr_eq(current, download)) {
                 running.remove(&key);
@@ -180,21 +180,21 @@ impl RunningDownloads {
             let mut running = self.running.lock();
             let current = running.get(&key);
             if let Some(download) = current
-                && download.spool().has_beginning()
-                && target.may_share(&download.target().view, &download.target().repository)
+                && download.spool.has_beginning()
+                && target.may_share(&download.target.view, &download.target.repository)
             {
-                download.requesters().add(&target.requester);
+                download.requesters.add(&target.requester);
                 if !priority.began_as_prefetch() {
-                    download.priority().promote();
+                    download.priority.promote();
                 }
                 // The trace of a request must not reveal that another repository is downloading the blob.
-                if download.target().is_of(view.upstream.id, &target.repository) {
+                if download.target.is_of(view.upstream.id, &target.repository) {
                     trace::step(|| steps::joined_download(&view.upstream.settings.name));
                 }
                 // A request gets a reader only if its repository may read this download. Otherwise it could slow the
                 // download down, which may have to wait for its slowest reader.
                 let has_access = download.admits(view.upstream.id, &target.repository);
-                let reader = has_access.then(|| download.spool().attach()).flatten();
+                let reader = has_access.then(|| download.spool.attach()).flatten();
                 return Ok(JoinedDownload { download: Arc::clone(download), reader, is_first: false });
             }
             if !has_copy && let Some(fault) = self.client.open_fault(view, Circuit::Blobs, &target.requester) {
@@ -208,7 +208,8 @@ impl RunningDownloads {
             // the new download does not ask for it if another one is running here (`current`). That happens when this
             // request could not join the other download, for example because its first bytes were already discarded.
             let asks_for_lease = current.is_none() && shared_by == SharedBy::Region;
-            let state = if asks_for_lease { State::AcquireLease } else { State::Lead(Coordination::Uncoordinated) };
+            let state =
+                if asks_for_lease { State::AcquireLease(None) } else { State::Lead(Coordination::Uncoordinated) };
             let download = Arc::new(Download::new(
                 target.clone(),
                 self.metadata.generation(),
@@ -216,7 +217,7 @@ impl RunningDownloads {
                 priority,
                 unreadable,
             ));
-            let reader = download.spool().attach().ok_or(FetchError::Spool(SpoolError::Passed))?;
+            let reader = download.spool.attach().ok_or(FetchError::Spool(SpoolError::Passed))?;
             running.insert(key, Arc::clone(&download));
             (JoinedDownload { download, reader: Some(reader), is_first: true }, state)
         };
@@ -224,7 +225,7 @@ impl RunningDownloads {
         let draining = self.coordinator.draining().clone();
         let abandoned_prefetch = async move {
             draining.cancelled().await;
-            if !download.priority().is_prefetch() {
+            if !download.priority.is_prefetch() {
                 std::future::pending::<()>().await;
             }
         };
@@ -236,7 +237,7 @@ impl RunningDownloads {
             tokio::select! {
                 () = guard.downloads.coordinator.run(&guard.download, state) => {}
                 () = abandoned_prefetch => {}
-                () = guard.download.priority().abandoned.cancelled() => {}
+                () = guard.download.priority.abandoned.cancelled() => {}
                 () = guard.downloads.aborted.cancelled() => {}
             }
             span.end(guard.download.failure());
@@ -251,9 +252,9 @@ impl RunningDownloads {
     pub(super) fn abandon_prefetch(&self, download: &Arc<Download>) {
         // Clients join under this lock too, so none can join between the check and the cancellation.
         let mut running = self.running.lock();
-        if download.priority().is_prefetch() {
+        if download.priority.is_prefetch() {
             running.retain(|_, other| !Arc::ptr_eq(other, download));
-            download.priority().abandoned.cancel();
+            download.priority.abandoned.cancel();
         }
     }
 
@@ -261,7 +262,7 @@ impl RunningDownloads {
     /// The finished download proves that this repository contains the blob too. The bytes are not stored a second time.
     async fn record_access(&self, download: &Download) {
         let Some(began) = download.began().filter(|_| !download.has_no_bytes()) else { return };
-        let reader = AdmittedReader { target: download.target().clone(), began };
+        let reader = AdmittedReader { target: download.target.clone(), began };
         // Another download may still be storing the blob. If so, this repository's right to use the blob is recorded
         // when that download ends. Otherwise it is recorded now.
         if self.find(&download.source, &download.digest()).is_none_or(|shared| shared.admit(reader.clone())) {

@@ -1,9 +1,9 @@
 //! The gRPC service through which other gateways read a blob while this gateway downloads it.
 
-use std::pin::Pin;
 use std::sync::Arc;
 
-use futures::{Stream, StreamExt as _};
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
 use roadstead_proto::cache::lease::LeaseKey;
 use roadstead_proto::wire::Record;
 use roadstead_rpc::pb::peer::v1 as pb;
@@ -26,7 +26,7 @@ use crate::cluster::session::Session;
 /// that gateway asks for it.
 const AHEAD: usize = 2;
 
-type FollowEvents = Pin<Box<dyn Stream<Item = Result<pb::FollowEvent, Status>> + Send>>;
+type FollowEvents = BoxStream<'static, Result<pb::FollowEvent, Status>>;
 
 /// The gRPC service for other gateways.
 pub struct PeerService {
@@ -54,7 +54,7 @@ impl PeerService {
         }
         // A prefetch is promoted to a client download, because the other gateway calls only when one of its clients
         // waits for the blob.
-        Ok(self.downloads.find(&source, &digest).inspect(|download| download.priority().promote()))
+        Ok(self.downloads.find(&source, &digest).inspect(|download| download.priority.promote()))
     }
 }
 
@@ -103,12 +103,12 @@ async fn send_events(
     offset: u64,
     events: &mpsc::Sender<pb::FollowEvent>,
 ) -> Option<Pb> {
-    let target = download.target();
+    let target = &download.target;
     let send = |event: Pb| events.send(message(event));
     if !download.decided_to_be_followed().await {
         return None;
     }
-    let reader = download.spool().attach()?;
+    let reader = download.spool.attach()?;
     let state = tokio::select! {
         state = download.answered() => state,
         () = follower.dismissed() => return None,

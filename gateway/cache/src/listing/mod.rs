@@ -4,15 +4,20 @@
 //! How many tags and pages an upstream may return is limited in `roadstead_upstream::requests::list_requests`.
 //! `roadstead_gateway::pull::tag_list` divides the list into pages for clients.
 
+mod hide_refused_tags;
 mod referrers;
 mod tags;
 
 use std::sync::Arc;
 
 use roadstead_base::limits::concurrency::{ConcurrencyLimits, Requester};
+use roadstead_base::memory::ttl_cache::Remembered;
 use roadstead_proto::cache::entry::{EntryRef, TagEntry};
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::image::tag_history::DigestTags;
+use roadstead_proto::metadata::MetaStore;
 use roadstead_upstream::UpstreamClient;
 use tags::ListCache;
 
@@ -24,17 +29,23 @@ pub struct Lister {
     client: Arc<UpstreamClient>,
     metadata: Arc<MetadataCache>,
     resolver: Arc<Resolver>,
+    meta: Arc<dyn MetaStore>,
     tags: ListCache,
+    /// The histories of the newest tags of repositories under a strict cooldown.
+    newest: Remembered<(UpstreamId, RepositoryName), Arc<DigestTags>>,
     /// Limits the referrer lists that are merged at once.
     unions: ConcurrencyLimits<Requester>,
 }
 
 const CONCURRENT_UNIONS: usize = 4;
+/// The number of repositories whose newest tags are kept in memory. Each takes up to 500 kB.
+const NEWEST_IN_MEMORY: u64 = 100;
 
 impl Lister {
     /// A lister with empty caches.
     pub fn new(
         client: Arc<UpstreamClient>,
+        meta: Arc<dyn MetaStore>,
         metadata: Arc<MetadataCache>,
         clock: Arc<dyn Clock>,
         resolver: Arc<Resolver>,
@@ -43,6 +54,8 @@ impl Lister {
             client,
             metadata,
             resolver,
+            meta,
+            newest: Remembered::new(NEWEST_IN_MEMORY, Arc::clone(&clock)),
             tags: ListCache::new(clock),
             unions: ConcurrencyLimits::new(CONCURRENT_UNIONS, CONCURRENT_UNIONS),
         }
@@ -52,6 +65,7 @@ impl Lister {
     /// found" for its tag list is dropped.
     pub fn tag_changed(&self, tag: &EntryRef, row: &TagEntry) {
         self.tags.forget_missing(&(tag.upstream, row.upstream_epoch, tag.repository.clone()));
+        self.newest.remove(&(tag.upstream, tag.repository.clone()));
     }
 
     /// Drops the cached tag lists of the upstream `purged`, whose cache was cleared. With `None`, drops all lists,

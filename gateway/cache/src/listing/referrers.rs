@@ -23,7 +23,6 @@ use tracing::warn;
 
 use super::Lister;
 use crate::fetch::error::{FetchError, upstream_fault};
-use crate::fetch::manifests::entry_of;
 use crate::metadata_cache::RequestKey;
 
 #[derive(Debug, Clone)]
@@ -73,9 +72,8 @@ impl Lister {
             }
         }
         let partial = failed.is_some();
-        match failed {
-            Some(error) if !has_answer => return Err(error),
-            _ => {}
+        if !has_answer && let Some(error) = failed {
+            return Err(error);
         }
         if let ([whole], None) = (&parts[..], artifact_type) {
             return Ok(ReferrersList { index: whole.clone(), status, partial });
@@ -93,16 +91,15 @@ impl Lister {
     /// The upstreams of the registry, reordered: an upstream that has the manifest `subject` comes first. Also returns
     /// whether any upstream is known to have that manifest.
     async fn subject_first(&self, permit: &Permit, subject: &Digest) -> (Vec<Arc<UpstreamView>>, bool) {
-        let registry = permit.registry();
         let repository = permit.repository();
-        let looked_up = self.metadata.look_up(registry, repository, subject).await.unwrap_or_default();
+        let looked_up = self.metadata.look_up(permit, subject).await.unwrap_or_default();
         let rank = |view: &Arc<UpstreamView>| {
             // The in-memory cache is checked too, because a recently fetched manifest may not be in the metadata yet.
             let was_fetched =
                 looked_up.access(view).is_some() || self.metadata.cached(view, repository, subject).is_some();
             (!was_fetched, !was_fetched && self.metadata.descriptor(view, repository, subject).is_none())
         };
-        let mut upstreams = registry.upstreams.clone();
+        let mut upstreams = permit.registry().upstreams.clone();
         upstreams.sort_by_cached_key(rank);
         let is_source_known = upstreams.first().is_some_and(|view| rank(view) != (true, true));
         (upstreams, is_source_known)
@@ -127,7 +124,7 @@ impl Lister {
                 UpstreamAnswer::NotHere(_) => Ok((None, CacheStatus::Miss)),
             };
         };
-        let key = RequestKey::of_tag(entry_of(view, permit.repository(), tag.clone()));
+        let key = RequestKey::of_tag(permit.entry(view.upstream.id, tag.clone()));
         let has_just_missed = || matches!(self.metadata.failures.get(view, &key), Some(Ok(_)));
         let was_known = has_just_missed();
         match self.resolver.manifest(&permit.at(view), &tag).await {

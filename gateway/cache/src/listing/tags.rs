@@ -37,6 +37,7 @@ type Tags = Arc<[Tag]>;
 pub struct TagsList {
     /// Sorted by bytes, without duplicates.
     pub tags: Arc<[Tag]>,
+    pub upstream: UpstreamId,
     /// How the list was obtained.
     pub status: CacheStatus,
 }
@@ -44,12 +45,14 @@ pub struct TagsList {
 impl Lister {
     /// All tags of a repository, from a single upstream. Tags of different upstreams are never mixed, because they may
     /// name different images.
-    pub async fn tags(&self, permit: &Permit) -> Result<TagsList, FetchError> {
+    pub(super) async fn all_tags(&self, permit: &Permit) -> Result<TagsList, FetchError> {
         let repository = permit.repository();
         let upstreams = &permit.registry().upstreams;
         ask_in_order(NamedBy::Tag, upstreams, |position, view| async move {
             match self.tags.of(&self.client, permit, view).await? {
-                (UpstreamAnswer::Here(tags), status) => Ok(UpstreamAnswer::Here(TagsList { tags, status })),
+                (UpstreamAnswer::Here(tags), status) => {
+                    Ok(UpstreamAnswer::Here(TagsList { tags, upstream: view.upstream.id, status }))
+                }
                 (UpstreamAnswer::NotHere(miss), _) => {
                     unless_fetched_before(upstreams, position, miss, self.metadata.has_fetched_from(view, repository))
                         .await

@@ -13,10 +13,12 @@ mod tags;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use roadstead_access::authorization::Permit;
 use roadstead_proto::cache::entry::{
     ContentAccess, ContentKind, Descriptor, EntryRef, ObjectKey, Route, TagEntry, TagKey,
 };
 use roadstead_proto::cache::object::SizedObject;
+use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
 use roadstead_proto::epoch::Epoch;
@@ -33,7 +35,7 @@ pub use self::rows::{AccessibleContent, DigestLookup};
 use self::rows::{ContentKey, content_key};
 pub use self::tags::{CachedTag, TagAnswers};
 use roadstead_base::memory::bounded_cache::Cache;
-use roadstead_metadata::snapshot::{RegistryView, UpstreamView};
+use roadstead_metadata::snapshot::UpstreamView;
 
 /// Capacity of each in-memory cache of metadata rows. A row takes about 300 bytes.
 const METADATA_ROWS_IN_MEMORY: u64 = 100_000;
@@ -71,13 +73,15 @@ pub struct MetadataCache {
     unreadable: Cache<ObjectKey, ()>,
 }
 
+fn route_key(permit: &Permit, tag: &Tag) -> TagKey {
+    TagKey { registry: permit.registry_id(), repository: permit.repository().clone(), tag: tag.clone() }
+}
+
 impl MetadataCache {
     pub fn new(meta: Arc<dyn MetaStore>, region: RegionId, clock: Arc<dyn Clock>) -> Self {
         // Same capacity as the row caches, so that every object whose location is in memory can be marked as
         // unreadable.
         let unreadable = Cache::new(METADATA_ROWS_IN_MEMORY);
-        let repositories = Cache::new(limits::TOKENS_IN_MEMORY);
-        let generation = AtomicU64::new(0);
         Self {
             meta,
             region,
@@ -86,8 +90,8 @@ impl MetadataCache {
             tags: Cache::new(METADATA_ROWS_IN_MEMORY),
             failures: RecentFailures::new(Arc::clone(&clock)),
             clock,
-            repositories,
-            generation,
+            repositories: Cache::new(limits::TOKENS_IN_MEMORY),
+            generation: AtomicU64::new(0),
             purged_in: AtomicU64::new(0),
             evicted_in: Cache::new(limits::TOKENS_IN_MEMORY),
             unreadable,
@@ -113,10 +117,7 @@ impl MetadataCache {
         digest: &Digest,
     ) -> Option<AccessibleContent> {
         let content = self.content.get(&content_key(view, repository, digest))?;
-        match content.location {
-            Some(location) if self.unreadable.contains_key(&location.key) => None,
-            _ => Some(content),
-        }
+        content.location.is_none_or(|location| !self.is_unreadable(&location.key)).then_some(content)
     }
 
     /// The key under which a digest is stored, if the row is in memory. The key is returned even if the object is known
@@ -210,14 +211,9 @@ impl MetadataCache {
         }
     }
 
-    /// Reads the rows of a digest from the metadata, for all upstreams of a registry at once.
-    pub async fn look_up(
-        &self,
-        registry: &RegistryView,
-        repository: &RepositoryName,
-        digest: &Digest,
-    ) -> Result<DigestLookup, MetaError> {
-        self.look_up_among(&registry.upstreams, repository, digest, Consistency::Local).await
+    /// Reads the rows of a digest from the metadata, for all upstreams of a permit at once.
+    pub async fn look_up(&self, permit: &Permit, digest: &Digest) -> Result<DigestLookup, MetaError> {
+        self.look_up_among(&permit.registry().upstreams, permit.repository(), digest, Consistency::Local).await
     }
 
     /// Reads the rows of a digest from the metadata, for the upstreams in `views`. Only a linearizable read is sure to
@@ -284,26 +280,20 @@ impl MetadataCache {
 
     /// Whether `digest` is known to belong to the repository: it is cached for the repository, or a manifest of the
     /// repository refers to it. Looks only in memory.
-    pub fn knows(&self, registry: &RegistryView, repository: &RepositoryName, digest: &Digest) -> bool {
-        let at = |view: &UpstreamView| {
+    pub fn knows(&self, permit: &Permit, digest: &Digest) -> bool {
+        let repository = permit.repository();
+        permit.registry().upstreams.iter().any(|view| {
             self.cached(view, repository, digest).is_some() || self.descriptor(view, repository, digest).is_some()
-        };
-        registry.upstreams.iter().any(|view| at(view))
+        })
     }
 
     /// Returns all upstreams of the registry, with those most likely to have `digest` first. An upstream is likely to
     /// have it if one of its manifests refers to the digest, or if it has served the digest before. No upstream is left
     /// out, because a manifest can refer to content that only another upstream has.
-    pub fn likely_first(
-        &self,
-        registry: &RegistryView,
-        repository: &RepositoryName,
-        digest: &Digest,
-        lookup: &DigestLookup,
-    ) -> Vec<Arc<UpstreamView>> {
-        let mut views = registry.upstreams.clone();
+    pub fn likely_first(&self, permit: &Permit, digest: &Digest, lookup: &DigestLookup) -> Vec<Arc<UpstreamView>> {
+        let mut views = permit.registry().upstreams.clone();
         views.sort_by_cached_key(|view| {
-            (self.descriptor(view, repository, digest).is_none(), lookup.access(view).is_none())
+            (self.descriptor(view, permit.repository(), digest).is_none(), lookup.access(view).is_none())
         });
         views
     }
@@ -354,17 +344,13 @@ impl MetadataCache {
 
     /// Returns what is known about a tag at each upstream of a registry. The entries are refreshed from the metadata
     /// first, if it is available.
-    pub async fn read_tags(
-        &self,
-        registry: &RegistryView,
-        repository: &RepositoryName,
-        tag: &Tag,
-    ) -> Vec<(Arc<UpstreamView>, CachedTag)> {
+    pub async fn read_tags(&self, permit: &Permit, tag: &Tag) -> Vec<(Arc<UpstreamView>, CachedTag)> {
+        let (registry, repository) = (permit.registry(), permit.repository());
         let tags: Vec<_> =
             registry.upstreams.iter().map(|view| (Arc::clone(view), self.tag(view, repository, tag))).collect();
         let entries =
             futures::future::join_all(tags.iter().map(|one| self.read_tag(one, repository, tag, Consistency::Local)));
-        let (entries, route) = tokio::join!(entries, self.route(registry, repository, tag, Consistency::Local));
+        let (entries, route) = tokio::join!(entries, self.route(permit, tag, Consistency::Local));
         let (Some(route), id) = (route, registry.registry.id) else { return tags };
         // `route` records which upstream last served the tag, and which upstreams did not have it. That may be
         // outdated, because an upstream may have gained the tag since. So `route` is applied only to the upstreams
@@ -372,7 +358,8 @@ impl MetadataCache {
         for ((view, cached), _) in tags.iter().zip(entries).filter(|(_, read)| read.is_ok()) {
             let known = cached.get(id).absence.map(|(absence, routing)| (routing, absence.asked_at));
             let absence = route.not_here.iter().find(|absence| absence.upstream == view.upstream.id);
-            if route.upstream == view.upstream.id && absence.is_none() {
+            if (route.served.upstream, &route.served.repository) == (view.upstream.id, repository) && absence.is_none()
+            {
                 cached.set_served(&registry.registry);
             } else if let Some(absence) = absence
                 && Some((route.routing, absence.asked_at)) > known
@@ -386,26 +373,30 @@ impl MetadataCache {
 
     /// Looks up how a registry serves a tag. The record names the serving upstream, and the earlier upstreams that did
     /// not have the tag. `None` if nothing is recorded, or if the metadata is unavailable.
-    pub async fn route(
-        &self,
-        registry: &RegistryView,
-        repository: &RepositoryName,
-        tag: &Tag,
-        consistency: Consistency,
-    ) -> Option<Route> {
-        if registry.is_narrowed {
+    pub async fn route(&self, permit: &Permit, tag: &Tag, consistency: Consistency) -> Option<Route> {
+        if permit.registry().is_narrowed {
             return None;
         }
-        let key = TagKey { registry: registry.registry.id, repository: repository.clone(), tag: tag.clone() };
-        self.meta.tag(&key, consistency).await.ok()?.route
+        self.meta.route(&route_key(permit, tag), consistency).await.ok()?
     }
 
     /// Records in the metadata which of a registry's upstreams serves a tag. Usually this is part of the write that
-    /// saves an upstream's answer. A separate write is needed if the tag was served from the cache, or if a name such
-    /// as `alpine` fell back to `library/alpine`.
-    pub async fn record_route(&self, key: TagKey, route: Route) {
-        if let Err(error) = self.meta.propose(Command::RecordRoute(key, route)).await {
-            tracing::debug!(%error, "the route to a tag was not recorded: other gateways ask the upstreams again");
+    /// saves an upstream's answer. A separate write is needed if the tag was served from the cache, or from a later
+    /// candidate. The returned future does the write, and can be spawned.
+    pub fn record_route(
+        &self,
+        permit: &Permit,
+        tag: &Tag,
+        served: EntryRef,
+        not_here: Vec<Absence>,
+    ) -> impl Future<Output = ()> + use<> {
+        let route = Route { served, previous: None, not_here, routing: permit.routing() };
+        let command = Command::RecordRoute(route_key(permit, tag), route);
+        let meta = Arc::clone(&self.meta);
+        async move {
+            if let Err(error) = meta.propose(command).await {
+                tracing::debug!(%error, "the route to a tag was not recorded: other gateways ask the upstreams again");
+            }
         }
     }
 

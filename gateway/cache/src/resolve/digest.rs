@@ -16,25 +16,17 @@ use roadstead_proto::image::name::Reference;
 use roadstead_proto::trace;
 use roadstead_upstream::error::UpstreamAnswer;
 use roadstead_upstream::protocol::deadline::Deadline;
+use roadstead_upstream::request_kind::Purpose;
 use tracing::warn;
 
 use super::result::{LookupKey, ResolveResult, Resolved, joined_result};
 use crate::fetch::error::FetchError;
-use crate::fetch::manifests::{Manifests, entry_of};
+use crate::fetch::manifests::Manifests;
 use crate::fetch::record::Supersedes;
 use crate::fetch::when_to_try_next_upstream::{NamedBy, ask_in_order};
 use crate::metadata_cache::{AccessibleContent, DigestLookup, MetadataCache, RequestKey};
 
-/// Why a manifest is looked up.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
-    Fetch,
-    /// The gateway fetches the manifest on its own initiative, not for a client. A failure is not counted by the
-    /// upstream's circuit breaker.
-    Probe,
-}
-
-pub(super) struct DigestResolver {
+pub(crate) struct DigestResolver {
     metadata: Arc<MetadataCache>,
     manifests: Arc<Manifests>,
     /// How long one upstream may take to answer.
@@ -47,7 +39,7 @@ impl DigestResolver {
         Self { metadata, manifests, timeout, running: SingleFlight::default() }
     }
 
-    pub(super) fn in_memory(&self, permit: &Permit, digest: &Digest) -> Option<Resolved> {
+    pub(crate) fn in_memory(&self, permit: &Permit, digest: &Digest) -> Option<Resolved> {
         permit.registry().upstreams.iter().find_map(|view| {
             let content = self.metadata.cached(view, permit.repository(), digest)?;
             let manifest = self.manifests.in_memory(digest, &content)?;
@@ -72,6 +64,12 @@ impl DigestResolver {
         joined_result(self.running.run_for(requester, key, look_up).await)
     }
 
+    /// Caches a manifest on the gateway's own initiative, if it exists. After `wait`, the lookup continues in the
+    /// background.
+    pub(super) async fn probe(self: &Arc<Self>, permit: &Permit, digest: &Digest, wait: Duration) {
+        drop(tokio::time::timeout(wait, self.resolve(permit, digest, Purpose::Probe)).await);
+    }
+
     async fn load_cached(
         &self,
         permit: &Permit,
@@ -93,9 +91,8 @@ impl DigestResolver {
         purpose: Purpose,
     ) -> BoxFuture<'a, ResolveResult> {
         Box::pin(async move {
-            let registry = permit.registry();
             let repository = permit.repository();
-            let lookup = match self.metadata.look_up(registry, repository, digest).await {
+            let lookup = match self.metadata.look_up(permit, digest).await {
                 Ok(lookup) => lookup,
                 Err(error) => {
                     warn!(%error, %repository, %digest, "cannot look up a manifest in the metadata; the upstreams are asked");
@@ -108,12 +105,12 @@ impl DigestResolver {
                 }
             }
             for (view, _) in &lookup.elsewhere.with_access {
-                if let Some(manifest) = self.manifests.copy(permit.group(), view, repository, digest).await {
+                if let Some(manifest) = self.manifests.copy(permit, view, digest).await {
                     return Ok(Resolved::of_digest(manifest, view.upstream.id, CacheStatus::Copied));
                 }
             }
             trace::step(steps::not_cached);
-            let candidates = self.metadata.likely_first(registry, repository, digest, &lookup);
+            let candidates = self.metadata.likely_first(permit, digest, &lookup);
             ask_in_order(NamedBy::Digest, &candidates, |_, view| self.ask(permit, view, digest, requesters, purpose))
                 .await
         })
@@ -128,17 +125,16 @@ impl DigestResolver {
         purpose: Purpose,
     ) -> Result<UpstreamAnswer<Resolved>, FetchError> {
         let metadata = &self.metadata;
-        let repository = permit.repository();
         let reference = Reference::Digest(*digest);
-        let is_named = metadata.descriptor(view, repository, digest).is_some();
-        let key =
-            RequestKey { entry: entry_of(view, repository, reference.clone()), kind: ContentKind::Manifest, is_named };
+        let is_named = metadata.descriptor(view, permit.repository(), digest).is_some();
+        let entry = permit.entry(view.upstream.id, reference.clone());
+        let key = RequestKey { entry, kind: ContentKind::Manifest, is_named };
         if let Some(Ok(miss)) = metadata.failures.get(view, &key) {
             return Ok(UpstreamAnswer::NotHere(miss));
         }
         let deadline = Deadline::of(requesters, self.timeout);
         let mut request = self.manifests.request(permit, view, reference, &deadline).await?;
-        request.is_probe = purpose == Purpose::Probe;
+        request.purpose = purpose;
         let answer = request.get(|_| None, Supersedes::Nothing).await?;
         if let UpstreamAnswer::NotHere(miss) = answer {
             metadata.failures.insert(view, key, Ok(miss));

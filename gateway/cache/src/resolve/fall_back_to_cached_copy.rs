@@ -5,8 +5,8 @@ use roadstead_upstream::error::UpstreamAnswer;
 use tracing::warn;
 
 use super::fresh_stale_or_expired::CachedCopy;
+use super::head_or_get_tag::{TagRequest, TagResult};
 use super::result::Resolved;
-use super::tag_request::{TagRequest, TagResult};
 use crate::fetch::error::FetchError;
 use crate::fetch::when_to_try_next_upstream::unless_fetched_before;
 

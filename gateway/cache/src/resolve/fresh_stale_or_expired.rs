@@ -22,7 +22,7 @@ use roadstead_proto::time::Timestamp;
 use roadstead_upstream::UpstreamClient;
 
 use super::result::Resolved;
-use crate::fetch::manifests::{Manifest, Manifests, entry_of};
+use crate::fetch::manifests::{Manifest, Manifests};
 use crate::fetch::when_to_try_next_upstream::may_be_skipped;
 use crate::metadata_cache::{CachedTag, MetadataCache, RequestKey, TagAnswers};
 
@@ -90,7 +90,7 @@ pub(super) fn is_usable(view: &UpstreamView, tag: &Tag, entry: &TagEntry, now: T
 pub(super) fn absence(permit: &Permit, view: &UpstreamView, answers: &TagAnswers) -> Option<Absence> {
     let (absence, revision) = answers.absence?;
     let is_skipped = |entry: &TagEntry| may_be_skipped(view) && entry.checked_at < absence.asked_at;
-    (revision >= permit.registry().registry.routing && answers.entry.as_ref().is_none_or(is_skipped)).then_some(absence)
+    (revision >= permit.routing() && answers.entry.as_ref().is_none_or(is_skipped)).then_some(absence)
 }
 
 /// A cached tag that can be served without a request to any upstream.
@@ -134,7 +134,7 @@ pub(super) struct CachedCopies {
 impl CachedCopies {
     /// Reads a tag's entries from the metadata, and loads the cached manifest that may be served for it.
     pub(super) async fn read(&self, permit: &Permit, tag: &Tag) -> Arc<TagState> {
-        let upstreams = self.metadata.read_tags(permit.registry(), permit.repository(), tag).await;
+        let upstreams = self.metadata.read_tags(permit, tag).await;
         let mut state = TagState { tag: tag.clone(), upstreams, copy: None };
         state.copy = self.usable_copy(permit, &state).await;
         Arc::new(state)
@@ -160,7 +160,7 @@ impl CachedCopies {
 
     /// Whether the upstream has answered "not found" for the tag so recently that the answer is still cached.
     pub(super) fn has_just_missed(&self, permit: &Permit, view: &UpstreamView, tag: &Tag) -> bool {
-        let key = RequestKey::of_tag(entry_of(view, permit.repository(), Reference::Tag(tag.clone())));
+        let key = RequestKey::of_tag(permit.entry(view.upstream.id, Reference::Tag(tag.clone())));
         matches!(self.metadata.failures.get(view, &key), Some(Ok(_)))
     }
 
@@ -231,7 +231,7 @@ impl CachedCopies {
                 entry,
                 status,
                 is_recheck_due,
-                has_route: answers.served == Some(permit.registry().registry.routing),
+                has_route: answers.served == Some(permit.routing()),
             });
         }
         None

@@ -8,22 +8,21 @@
 mod digest;
 mod fall_back_to_cached_copy;
 mod fresh_stale_or_expired;
-mod official_images;
+mod head_or_get_tag;
 mod recheck_earlier_upstreams;
 mod refresh_ahead;
 mod result;
 mod tag;
-mod tag_request;
+mod try_candidates_in_order;
 mod upstream_lookup;
 mod wait_with_stale_copy;
 
 use std::sync::Arc;
 
-use digest::{DigestResolver, Purpose};
+use digest::DigestResolver;
 use fresh_stale_or_expired::CachedCopies;
 use recheck_earlier_upstreams::HigherUpstreams;
 use refresh_ahead::RefreshAhead;
-use result::ResolveResult;
 use roadstead_access::authorization::Permit;
 use roadstead_base::config::Timeouts;
 use roadstead_base::limits::concurrency::{ConcurrencyLimits, Requesters};
@@ -31,20 +30,20 @@ use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::memory::ttl_cache::Remembered;
 use roadstead_base::single_flight::SingleFlight;
 use roadstead_metadata::snapshot::UpstreamView;
-use roadstead_proto::cache::entry::TagEntry;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::limits;
 use roadstead_proto::metadata::query::Consistency;
+use roadstead_upstream::request_kind::Purpose;
 use tokio_util::task::TaskTracker;
 
 use self::wait_with_stale_copy::StaleWait;
 use crate::fetch::manifests::{Manifest, Manifests};
 use crate::metrics::CacheMetrics;
-pub use official_images::{CauseOf, OfficialImages};
-pub use result::Resolved;
+pub use result::{ResolveResult, Resolved, ServeError};
 pub use tag::PullForecast;
 use tag::TagResolver;
+pub use try_candidates_in_order::{CandidateLoop, Recheck};
 use upstream_lookup::UpstreamLookups;
 
 /// Maximum number of tags for which the gateway remembers that it has started a background refresh. An entry is needed
@@ -57,9 +56,9 @@ const BACKGROUND_REQUESTS_MAX: usize = 8;
 
 /// Resolves references to manifests.
 pub struct Resolver {
-    pub official: OfficialImages,
-    tags: TagResolver,
-    digests: Arc<DigestResolver>,
+    pub candidates: CandidateLoop,
+    pub(crate) tags: TagResolver,
+    pub(crate) digests: Arc<DigestResolver>,
 }
 
 impl Resolver {
@@ -70,7 +69,7 @@ impl Resolver {
         let session = Arc::clone(session);
         let clock = Arc::clone(clock);
         let timeout = timeouts.answer;
-        let digests = DigestResolver::new(Arc::clone(&metadata), Arc::clone(&manifests), timeout);
+        let digests = Arc::new(DigestResolver::new(Arc::clone(&metadata), Arc::clone(&manifests), timeout));
         let slow_lookups = Remembered::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock));
         let copies = Arc::new(CachedCopies { client: Arc::clone(&client), metadata, manifests, clock });
         let lookups =
@@ -87,8 +86,12 @@ impl Resolver {
         });
         let higher_upstreams =
             Arc::new(HigherUpstreams { copies: Arc::clone(&copies), timeout, tasks: tasks.clone(), slots });
-        let official =
-            OfficialImages { copies: Arc::clone(&copies), stale_timeout: timeouts.stale, tasks: tasks.clone() };
+        let candidates = CandidateLoop {
+            copies: Arc::clone(&copies),
+            digests: Arc::clone(&digests),
+            stale_timeout: timeouts.stale,
+            tasks: tasks.clone(),
+        };
         let tags = TagResolver {
             metrics,
             copies,
@@ -99,22 +102,7 @@ impl Resolver {
             stale_wait: StaleWait { timeout: timeouts.stale, slow_lookups },
             tasks,
         };
-        Self { official, tags, digests: Arc::new(digests) }
-    }
-
-    /// Answers a fresh tag from memory only, with the manifest that `choose` selects. Nearly every pull takes this
-    /// path, so it never waits. A tag that expires soon is refreshed in the background.
-    pub fn tag_in_memory(
-        &self,
-        permit: &Permit,
-        tag: &Tag,
-        choose: impl FnOnce(&TagEntry) -> Option<Digest>,
-    ) -> Option<Resolved> {
-        self.tags.in_memory(permit, tag, choose)
-    }
-
-    pub fn digest_in_memory(&self, permit: &Permit, digest: &Digest) -> Option<Resolved> {
-        self.digests.in_memory(permit, digest)
+        Self { candidates, tags, digests }
     }
 
     /// Resolves a reference, with requests to the upstreams if necessary.
@@ -126,7 +114,7 @@ impl Resolver {
                 }
                 self.tags.resolve(permit, tag).await
             }
-            Reference::Digest(digest) => self.digests.resolve(permit, digest, Purpose::Fetch).await,
+            Reference::Digest(digest) => self.digests.resolve(permit, digest, Purpose::Pull).await,
         }
     }
 
@@ -134,36 +122,13 @@ impl Resolver {
     /// admission controller asks for signatures before the image is pulled, and the answer "there is no signature" is
     /// stored only if the manifest is cached. A slow lookup continues in the background.
     pub async fn cache_subject(&self, permit: &Permit, subject: &Digest) {
-        drop(
-            tokio::time::timeout(self.tags.stale_wait.timeout, self.digests.resolve(permit, subject, Purpose::Probe))
-                .await,
-        );
-    }
-
-    /// For a one-word name such as `alpine`: returns the authorisation to pull Docker Hub's `library/alpine`, if only
-    /// that repository has the manifest `subject`. The manifest's signatures are then looked up there too.
-    pub async fn official_with_subject(&self, permit: &Permit, subject: &Digest) -> Option<Permit> {
-        let reference = Reference::Digest(*subject);
-        for next in [permit, &permit.official(None)?] {
-            if self.official.recorded(permit, &reference).await.is_none()
-                && self.digest_in_memory(permit, subject).is_none()
-            {
-                self.cache_subject(next, subject).await;
-            }
-        }
-        self.official.recorded(permit, &reference).await
-    }
-
-    /// Asks the upstreams for a tag, even if a fresh copy is cached. If they do not confirm the tag, the result is a
-    /// stale copy or an error.
-    pub async fn checked_tag(&self, permit: &Permit, tag: &Tag) -> ResolveResult {
-        self.tags.check(permit, tag).await
+        self.digests.probe(permit, subject, self.tags.stale_wait.timeout).await;
     }
 
     /// Fetches a manifest by digest, unless the metadata says that it is stored. Used to replace a manifest that was
     /// lost from the object store. The manifest is therefore fetched even if it is still in memory.
     pub async fn fetch_digest(&self, permit: &Permit, digest: &Digest) -> ResolveResult {
-        self.digests.look_up(permit, digest, &Requesters::new(permit.requester()), Purpose::Fetch).await
+        self.digests.look_up(permit, digest, &Requesters::new(permit.requester()), Purpose::Pull).await
     }
 
     /// A manifest that was cached from an upstream. No upstream is asked.

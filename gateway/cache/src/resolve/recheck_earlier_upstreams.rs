@@ -22,7 +22,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
 
 use super::fresh_stale_or_expired::{CachedCopies, absence};
-use super::tag_request::TagRequest;
+use super::head_or_get_tag::TagRequest;
 use crate::fetch::error::FetchError;
 
 /// A tag may be served by a low-priority upstream because the higher-priority ones did not have it. This periodically
@@ -49,11 +49,7 @@ impl HigherUpstreams {
             let Some(running) = self.slots.try_take(&permit.group()) else { return };
             // Noting the attempt now keeps other pulls from asking the same upstream.
             let times = absence.times.saturating_add(1);
-            cached.set_absence(
-                permit.registry_id(),
-                Absence { asked_at: now, times, ..absence },
-                permit.registry().registry.routing,
-            );
+            cached.set_absence(permit.registry_id(), Absence { asked_at: now, times, ..absence }, permit.routing());
             let higher_upstreams = Arc::clone(self);
             let permit = permit.clone();
             let tag = tag.clone();
@@ -86,16 +82,14 @@ impl HigherUpstreams {
         if !request.is_coordinated() {
             return Ok(());
         }
-        let route = copies.metadata.route(registry, repository, tag, Consistency::Linearizable).await;
-        let recorded = route
-            .filter(|route| route.routing == registry.registry.routing)
-            .map(|route| route.not_here)
-            .unwrap_or_default();
+        let route = copies.metadata.route(permit, tag, Consistency::Linearizable).await;
+        let recorded =
+            route.filter(|route| route.routing == permit.routing()).map(|route| route.not_here).unwrap_or_default();
         let state = &*copies.read(permit, tag).await;
         if let Some(absence) = recorded.iter().find(|absence| absence.upstream == view.upstream.id)
             && !self.is_due(view, absence, copies.clock.now())
         {
-            state.upstreams[position].1.set_absence(permit.registry_id(), *absence, permit.registry().registry.routing);
+            state.upstreams[position].1.set_absence(permit.registry_id(), *absence, permit.routing());
             return Ok(());
         }
         let tag_request = TagRequest { copies, permit, state, position, newer_than: None };

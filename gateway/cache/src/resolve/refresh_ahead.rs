@@ -32,7 +32,6 @@ use super::upstream_lookup::UpstreamLookups;
 use crate::cluster::jitter::jitter;
 use crate::cluster::session::Session;
 use crate::fetch::error::FetchError;
-use crate::fetch::manifests::entry_of;
 use crate::metrics::CacheMetrics;
 
 /// A pull triggers a background refresh of its tag during the last tenth of the tag's validity, for example the last
@@ -85,7 +84,7 @@ impl RefreshAhead {
         }
         let validity = self.client.validity(view, tag, entry.checked_at, now);
         let gateway = &self.session.gateway().0;
-        let name = &entry_of(view, permit.repository(), Reference::Tag(tag.clone()));
+        let name = &permit.entry(view.upstream.id, Reference::Tag(tag.clone()));
         let was_tried = self.refreshed.get(name).is_some_and(|confirmed| confirmed == entry.checked_at);
         if was_tried
             || age < due_from(validity, jitter((name, gateway, entry.checked_at)))

@@ -1,8 +1,9 @@
 //! The result of resolving a reference to a manifest, and the key by which concurrent requests share a lookup.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_access::authorization::Permit;
+use roadstead_access::authorization::{Denial, Permit};
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::single_flight::{Abandoned, FlightRole};
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
@@ -35,13 +36,37 @@ impl Resolved {
     }
 }
 
-pub(super) type ResolveResult = Result<Resolved, FetchError>;
+/// Why a client gets no content.
+#[derive(Debug, Clone)]
+pub enum ServeError {
+    Fetch(FetchError),
+    /// A rule denies or holds the image, or pins its tag to a digest that does not exist.
+    Refused(Arc<Denial>),
+    /// The requested range lies outside the content, which has this size.
+    Range {
+        size: u64,
+    },
+}
+
+impl From<FetchError> for ServeError {
+    fn from(error: FetchError) -> Self {
+        Self::Fetch(error)
+    }
+}
+
+impl From<Denial> for ServeError {
+    fn from(denial: Denial) -> Self {
+        Self::Refused(Arc::new(denial))
+    }
+}
+
+pub type ResolveResult = Result<Resolved, FetchError>;
 
 /// Concurrent manifest lookups with the same key share one result. The key changes when the upstreams are reordered,
 /// when an upstream's URL or credentials change, and when the cache is cleared.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct LookupKey {
-    /// The registry that is pulled from. `None` if the client named one specific upstream.
+    /// The registry that is pulled from. `None` if the client named a host.
     registry: Option<RegistryId>,
     routing: Revision,
     upstreams: Vec<(UpstreamId, Epoch)>,

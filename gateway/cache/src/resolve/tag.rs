@@ -10,7 +10,7 @@ use roadstead_access::authorization::Permit;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::single_flight::SingleFlight;
 use roadstead_base::telemetry::steps;
-use roadstead_proto::cache::entry::{Freshness, Route, TagEntry, TagKey};
+use roadstead_proto::cache::entry::{Freshness, TagEntry};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, Tag};
@@ -40,7 +40,7 @@ pub struct PullForecast {
     pub not_here: Vec<UpstreamId>,
 }
 
-pub(super) struct TagResolver {
+pub(crate) struct TagResolver {
     pub(super) metrics: CacheMetrics,
     pub(super) copies: Arc<CachedCopies>,
     pub(super) lookups: Arc<UpstreamLookups>,
@@ -52,11 +52,13 @@ pub(super) struct TagResolver {
 }
 
 impl TagResolver {
-    pub(super) fn in_memory(
+    /// Answers a fresh tag from memory only, with the manifest that `choose` selects. Nearly every pull takes this
+    /// path, so it never waits. A tag that expires soon is refreshed in the background.
+    pub(crate) fn in_memory(
         &self,
         permit: &Permit,
         tag: &Tag,
-        choose: impl FnOnce(&TagEntry) -> Option<Digest>,
+        choose: impl FnOnce(UpstreamId, &TagEntry) -> Option<Digest>,
     ) -> Option<Resolved> {
         let CachedCopies { metadata, manifests, clock, .. } = &*self.copies;
         let repository = permit.repository();
@@ -70,7 +72,7 @@ impl TagResolver {
             .copies
             .fresh_entry(permit, tag, answers, now)
             .filter(|fresh| fresh.has_route || permit.registry().is_narrowed)?;
-        let digest = &choose(&fresh.entry)?;
+        let digest = &choose(fresh.view.upstream.id, &fresh.entry)?;
         let manifest = manifests.in_memory(digest, &metadata.cached(fresh.view, repository, digest)?)?;
         Some(self.serve_fresh(permit, tag, fresh, manifest, now))
     }
@@ -135,8 +137,9 @@ impl TagResolver {
         Ok(resolved)
     }
 
-    /// Resolves a tag by asking the upstreams again, ignoring their cached answers.
-    pub(super) async fn check(&self, permit: &Permit, tag: &Tag) -> ResolveResult {
+    /// Resolves a tag by asking the upstreams again, ignoring their cached answers. If they do not confirm the tag,
+    /// the result is a stale copy or an error.
+    pub(crate) async fn check(&self, permit: &Permit, tag: &Tag) -> ResolveResult {
         let state = self.copies.read(permit, tag).await;
         let resolved = self.lookups.check(permit, &state).await?;
         self.record_route(permit, &state, resolved.upstream);
@@ -148,16 +151,13 @@ impl TagResolver {
     /// During an outage, a registry falls back on a cached tag if it has served that tag before. The record preserves
     /// this fact across restarts, even if the tag was originally fetched for another registry.
     fn record_route(&self, permit: &Permit, state: &TagState, upstream: UpstreamId) {
-        let registry = permit.registry_id();
         let mut not_here = Vec::new();
         for (view, cached) in &state.upstreams {
             if view.upstream.id != upstream {
-                not_here.extend(absence(permit, view, &cached.get(registry)));
+                not_here.extend(absence(permit, view, &cached.get(permit.registry_id())));
             } else if !permit.registry().is_narrowed && cached.set_served(&permit.registry().registry) {
-                let key = TagKey { registry, repository: permit.repository().clone(), tag: state.tag.clone() };
-                let route = Route { upstream, not_here, routing: permit.registry().registry.routing };
-                let metadata = Arc::clone(&self.copies.metadata);
-                self.tasks.spawn(async move { metadata.record_route(key, route).await });
+                let served = permit.entry(upstream, Reference::Tag(state.tag.clone()));
+                self.tasks.spawn(self.copies.metadata.record_route(permit, &state.tag, served, not_here));
                 return;
             }
         }

@@ -18,10 +18,9 @@ use roadstead_upstream::protocol::deadline::Deadline;
 
 use super::fall_back_to_cached_copy::{is_outage, serve_stale, with_own_copy};
 use super::fresh_stale_or_expired::{CachedCopies, TagState};
+use super::head_or_get_tag::TagRequest;
 use super::result::{LookupKey, ResolveResult, joined_result};
-use super::tag_request::TagRequest;
 use crate::fetch::error::FetchError;
-use crate::fetch::manifests::entry_of;
 use crate::fetch::when_to_try_next_upstream::{NamedBy, ask_in_order, may_be_skipped};
 
 /// Looks up tags at the upstreams. A gateway runs one lookup per tag at a time.
@@ -60,7 +59,7 @@ impl UpstreamLookups {
     /// running, because that lookup may have asked the upstream before the tag changed.
     pub(super) async fn check(&self, permit: &Permit, state: &TagState) -> ResolveResult {
         for (view, _) in &state.upstreams {
-            let entry = entry_of(view, permit.repository(), Reference::Tag(state.tag.clone()));
+            let entry = permit.entry(view.upstream.id, Reference::Tag(state.tag.clone()));
             self.copies.metadata.failures.forget_tag(&entry);
         }
         // The largest timestamp makes the lookup ignore every cached confirmation, even one by a gateway whose clock is
@@ -104,7 +103,7 @@ fn look_up<'a>(first: TagRequest<'a>, deadline: &'a Deadline) -> BoxFuture<'a, R
                     cached.set_absence(
                         permit.registry_id(),
                         Absence { upstream: view.upstream.id, asked_at, times: 1 },
-                        permit.registry().registry.routing,
+                        permit.routing(),
                     );
                 }
             }

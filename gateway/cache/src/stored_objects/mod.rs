@@ -127,12 +127,6 @@ impl StoredRead {
     }
 }
 
-impl std::fmt::Debug for StoredRead {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("StoredRead").field(&self.object).finish()
-    }
-}
-
 impl Drop for StoredRead {
     fn drop(&mut self) {
         let mut reads = self.objects.lock();

@@ -14,19 +14,18 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use roadstead_access::authentication::Principal;
-use roadstead_access::authorization::{self, Permit, PermitError, PullTarget};
+use roadstead_access::authorization::{self, Candidate, Candidates, ImageRequest, NoCandidate, Permit};
 use roadstead_api::Platform;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::oci::manifest;
 use roadstead_base::telemetry::log_limit::LogLimit;
 use roadstead_metadata::configuration_watch::Snapshots;
-use roadstead_proto::cache::entry::{ContentKind, Descriptor, EntryRef};
+use roadstead_proto::cache::entry::{ContentKind, Descriptor};
 use roadstead_proto::cache::object::ReferencedObject;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
-use roadstead_proto::image_reference::ImageReference;
 use roadstead_records::statistics::UsageLog;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::health::by_source::Circuit;
@@ -34,13 +33,13 @@ use tracing::warn;
 
 pub use self::error::WarmUpError;
 use self::rate_limit::within_rate_limit;
-use crate::apply_pins_and_cooldowns::{PinsAndCooldowns, ServeError};
+use crate::apply_pins_and_cooldowns::{PinsAndCooldowns, Served};
 use crate::fetch::blobs::Blobs;
 use crate::fetch::error::{FetchError, upstream_fault};
 use crate::fetch::manifests::Manifest;
 use crate::fetch::when_to_try_next_upstream::may_be_skipped;
 use crate::metadata_cache::MetadataCache;
-use crate::resolve::{Resolved, Resolver};
+use crate::resolve::{Recheck, Resolved, Resolver, ServeError};
 use crate::stored_objects::{StoreAs, StoredObjects};
 
 /// Maximum number of manifests that are fetched for one image. An index has one for each platform variant.
@@ -125,22 +124,17 @@ impl WarmUp {
         name: &str,
         report: impl Fn(WarmUpProgress) + Sync,
     ) -> Result<WarmImage, WarmUpError> {
-        let name: ImageReference = name.parse()?;
-        let reference = name.reference_or_latest();
-        let (permit, current) = self.resolve(request, name, &reference).await?;
-        let reference = permit.other_reference(&reference).unwrap_or(reference);
-        let permit = self.pins_and_cooldowns.without_foreign_pin(&permit, &reference).await.unwrap_or(permit);
-        let is_stale = matches!(current.status, CacheStatus::Stale { .. });
-        let newest = current.manifest.digest;
-        let Resolved { manifest, upstream, .. } =
-            match self.pins_and_cooldowns.select(&permit, &reference, current).await {
-                Ok(served) => served.resolved,
-                Err(ServeError::Refused(denial)) => return Err(WarmUpError::Denied(denial)),
-                Err(ServeError::Fetch(error)) => return Err(error.into()),
-            };
+        let candidates = self.candidates(request, name)?;
+        let (candidate, served) = self.resolve(&candidates).await?;
+        let Candidate { permit, reference, .. } =
+            served.previous.map_or_else(|| candidate.clone(), |previous| *previous);
+        let Resolved { manifest, upstream, status, history, .. } = served.resolved;
+        let is_stale = matches!(status, CacheStatus::Stale { .. });
+        let newest = history.and_then(|history| Some(history.first()?.digest)).unwrap_or(manifest.digest);
         // Record a use of the image. Otherwise it could be evicted as unused before the first client pulls it.
-        self.record_use(&permit, upstream, reference);
-        self.record_use(&permit, upstream, Reference::Digest(manifest.digest));
+        for used in reference.into_iter().chain([Reference::Digest(manifest.digest)]) {
+            self.record_use(&permit, upstream, used);
+        }
         // The layers and other parts of the image are fetched only from the upstream that served its manifest. The
         // image then stays complete if the cache of another upstream is cleared.
         let whole = permit;
@@ -203,50 +197,42 @@ impl WarmUp {
     }
 
     fn record_use(&self, permit: &Permit, upstream: UpstreamId, reference: Reference) {
-        let entry = EntryRef { upstream, repository: permit.repository().clone(), reference };
-        self.usage.record_revalidation(permit.group(), entry);
+        self.usage.record_revalidation(permit.group(), permit.entry(upstream, reference));
     }
 
-    /// Resolves an image name as a pull does, but asks the upstreams again even if the tag is cached.
-    async fn resolve(
-        &self,
-        request: WarmUpRequest<'_>,
-        name: ImageReference,
-        reference: &Reference,
-    ) -> Result<(Permit, Resolved), WarmUpError> {
+    /// The images that a pull of `name` may mean.
+    fn candidates(&self, request: WarmUpRequest<'_>, name: &str) -> Result<Candidates, WarmUpError> {
         let snapshot = self.snapshots.current();
-        let view = snapshot.registries.get(&request.registry).ok_or(WarmUpError::NoRegistry)?;
-        let name = snapshot.locate(view, name);
-        if let Some(other) = name.registry.filter(|other| *other != request.registry) {
+        let access =
+            authorization::registry_access(&snapshot, request.principal, request.registry, request.anonymous_pull)
+                .map_err(|_| WarmUpError::NoRegistry)?;
+        let (registry, image) = authorization::request_for(&snapshot, access.registry, name.parse()?);
+        if let Some(other) = registry.filter(|other| *other != request.registry) {
             return Err(WarmUpError::OtherRegistry(other));
         }
-        let target = PullTarget::of_image(view, &name, reference.tag(), self.clock.now());
-        let decision = authorization::decide(&snapshot, request.principal, target, request.anonymous_pull);
-        let mut permit = decision.map_err(|error| match (error, name.namespace.clone()) {
-            (PermitError::Rule(denial), _) => WarmUpError::Denied(denial),
-            (PermitError::UnknownNamespace, Some(host)) => WarmUpError::NoUpstream(host, request.registry),
-            _ => WarmUpError::NoRegistry,
-        })?;
-        let attempt = |permit: Permit| async move {
-            let reference = permit.other_reference(reference).unwrap_or_else(|| reference.clone());
-            // If a rule pins the tag to a digest, that digest is fetched, because the upstream may have deleted the
-            // tag.
-            let pin = reference.tag().and_then(|tag| permit.rules().choose(tag, &[]).ok()?);
-            self.manifest(&permit, &pin.map_or(reference, |pin| Reference::Digest(pin.digest))).await
+        authorization::candidates(&access, image, self.clock.now()).map_err(|error| match error {
+            NoCandidate::Denied(denial) => WarmUpError::Denied(denial),
+            NoCandidate::UnknownHost(host) => WarmUpError::NoUpstream(host, request.registry),
+        })
+    }
+
+    /// Finds the manifest that a pull gets, but asks the upstreams again even if the tag is cached.
+    async fn resolve<'a>(&self, candidates: &'a Candidates) -> Result<(&'a Candidate, Served), WarmUpError> {
+        let attempt = |candidate: &'a Candidate| async move {
+            let current = self.manifest(&candidate.permit, &candidate.manifest().ok_or(FetchError::NotFound)?).await;
+            self.pins_and_cooldowns.select(candidates, candidate, current).await
         };
-        match self.resolver.official.in_order(&mut permit, Some(reference), attempt, |error| Some(error.clone())).await
-        {
-            Ok(resolved) => Ok((permit, resolved)),
-            Err(FetchError::NotFound) if let Some(denial) = permit.denial() => {
-                Err(WarmUpError::Denied(Arc::clone(denial)))
+        let (candidate, result) = self.resolver.candidates.run(candidates, Recheck::Now, attempt).await;
+        let official = candidate.permit.repository().official().filter(|_| candidates.request.host.is_none());
+        result.map(|served| (candidate, served)).map_err(|error| match error {
+            ServeError::Refused(denial) => WarmUpError::Denied(denial),
+            ServeError::Fetch(FetchError::NotFound) if let Some(denial) = &candidates.denial => {
+                WarmUpError::Denied(Arc::clone(denial))
             }
-            Err(FetchError::NotFound)
-                if let (None, Some(full)) = (permit.namespace(), permit.repository().official()) =>
-            {
-                Err(WarmUpError::OneWord(full))
-            }
-            Err(error) => Err(error.into()),
-        }
+            ServeError::Fetch(FetchError::NotFound) if let Some(official) = official => WarmUpError::OneWord(official),
+            ServeError::Fetch(error) => error.into(),
+            ServeError::Range { .. } => FetchError::Abandoned.into(),
+        })
     }
 
     /// Fetches a manifest, and waits out short rate limits. A tag is revalidated with its upstream even if it is
@@ -254,7 +240,7 @@ impl WarmUp {
     async fn manifest(&self, permit: &Permit, reference: &Reference) -> Result<Resolved, FetchError> {
         let request = || async move {
             match reference {
-                Reference::Tag(tag) => self.resolver.checked_tag(permit, tag).await,
+                Reference::Tag(tag) => self.resolver.tags.check(permit, tag).await,
                 Reference::Digest(_) => self.resolver.manifest(permit, reference).await,
             }
         };
@@ -349,7 +335,7 @@ impl WarmUp {
     /// Whether an image that was downloaded has been deleted since. `false` if the metadata is unavailable.
     pub async fn is_deleted(&self, image: &WarmImage) -> bool {
         let WarmImage { permit, first_blob: Some(blob), .. } = image else { return false };
-        let found = self.metadata.look_up(permit.registry(), permit.repository(), blob).await;
+        let found = self.metadata.look_up(permit, blob).await;
         found.is_ok_and(|found| found.known.is_empty())
     }
 
@@ -383,7 +369,7 @@ impl WarmUp {
         }
         for _ in 0..ATTEMPTS {
             let _ = tokio::time::timeout(QUIET_WAIT, self.blobs.downloads.quiet()).await;
-            let stored = self.metadata.look_up(permit.registry(), permit.repository(), digest).await;
+            let stored = self.metadata.look_up(permit, digest).await;
             let is_stored = stored.is_ok_and(|found| !found.known.is_empty());
             if !is_stored && store_as == StoreAs::New && !self.objects.until_room(size, ROOM_WAIT).await {
                 break;
@@ -406,7 +392,7 @@ impl WarmUp {
         self.metadata.mark_unreadable(object.object);
         let digest = &object.object.digest;
         for (upstream, repository) in &object.references {
-            let Some(permit) = self.permit_at(*upstream, repository) else { continue };
+            let Some(permit) = self.permit_at(*upstream, repository, digest) else { continue };
             if permit.registry().upstream(*upstream).is_some_and(|view| self.client.is_rate_budget_low(view)) {
                 continue;
             }
@@ -428,23 +414,15 @@ impl WarmUp {
 
     /// Authorises a pull of `repository` from one upstream, through any registry that allows it. `None` if no registry
     /// does.
-    fn permit_at(&self, upstream: UpstreamId, repository: &RepositoryName) -> Option<Permit> {
+    fn permit_at(&self, upstream: UpstreamId, repository: &RepositoryName, digest: &Digest) -> Option<Permit> {
         let snapshot = self.snapshots.current();
-        snapshot.registries.iter().find_map(|(registry, view)| {
-            let mut hosts = view.namespaces.iter().filter(|(_, named)| named.upstream(upstream).is_some());
-            let view = view.upstream(upstream)?;
-            let namespace = hosts.next().filter(|_| view.upstream.settings.host_only).map(|(host, _)| host);
-            let target = PullTarget {
-                registry: *registry,
-                namespace,
-                repository: repository.clone(),
-                tag: None,
-                account: None,
-                now: self.clock.now(),
-            };
+        snapshot.registries.iter().find_map(|(registry, whole)| {
+            let view = whole.upstream(upstream)?;
+            let (_, request) = authorization::request_for(&snapshot, whole, view.full_name(repository).parse().ok()?);
             // The gateway pulls on its own behalf, so anonymous access is granted regardless of the registry's setting.
-            let permit = authorization::decide(&snapshot, &Principal::Anonymous, target, true).ok()?;
-            permit.registry().upstream(upstream).is_some().then(|| permit.at(view))
+            let access = authorization::registry_access(&snapshot, &Principal::Anonymous, *registry, true).ok()?;
+            let request = ImageRequest { reference: Some(Reference::Digest(*digest)), ..request };
+            Some(authorization::candidates(&access, request, self.clock.now()).ok()?.at(upstream, repository)?.permit)
         })
     }
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaError;
 use tokio::time::{Instant, sleep};
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Response, Status};
 
 use super::members::Members;
 use super::nearest_node_and_hedging::call_member;
@@ -22,9 +22,9 @@ pub(super) async fn call<A, F>(
     deadline: Instant,
     effects: SideEffects,
     send: impl Fn(Channel, Duration) -> F,
-) -> Result<Response<A>, MetaError>
+) -> Result<A, MetaError>
 where
-    F: Future<Output = Result<Response<A>, Status>>,
+    F: Future<Output = Result<A, Status>>,
 {
     // If an earlier call found no leader before its deadline, this call tries each member only once, so that it fails
     // fast.
@@ -55,9 +55,9 @@ async fn round<A, F>(
     deadline: Instant,
     effects: SideEffects,
     send: &impl Fn(Channel, Duration) -> F,
-) -> Result<Response<A>, CallFailure>
+) -> Result<A, CallFailure>
 where
-    F: Future<Output = Result<Response<A>, Status>>,
+    F: Future<Output = Result<A, Status>>,
 {
     let mut queue: VecDeque<String> = members.leader().into_iter().collect();
     let mut addresses = members.addresses().await.map_err(CallFailure::NotExecuted)?;
@@ -106,9 +106,9 @@ async fn try_member<A, F>(
     deadline: Instant,
     effects: SideEffects,
     send: &impl Fn(Channel, Duration) -> F,
-) -> Result<Response<A>, CallFailure>
+) -> Result<A, CallFailure>
 where
-    F: Future<Output = Result<Response<A>, Status>>,
+    F: Future<Output = Result<A, Status>>,
 {
     // A call that is safe to repeat gets a third of the leader timeout, so that time is left for another member if this
     // one hangs. On a slow network it gets up to twice as long, depending on the recent latency. A call that must not
@@ -142,6 +142,7 @@ mod tests {
 
     use futures::future::Either;
     use roadstead_rpc::{Connect, Connection, Dialer};
+    use tonic::Response;
 
     use super::*;
 

@@ -9,7 +9,7 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaError;
 use roadstead_rpc::{Dialer, ProcessRole};
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 use tracing::{debug, warn};
 
@@ -113,7 +113,7 @@ impl Members {
     }
 
     pub(super) async fn resolve(&self, name: &str) -> Result<Vec<String>, String> {
-        match tokio::time::timeout(limits::RPC_CONNECT_TIMEOUT, self.dialer.resolve(name)).await {
+        match timeout(limits::RPC_CONNECT_TIMEOUT, self.dialer.resolve(name)).await {
             Ok(Ok(addresses)) if !addresses.is_empty() => Ok(addresses),
             Ok(Ok(_)) => Err(format!("the name `{name}` has no address")),
             Ok(Err(error)) => Err(format!("the name `{name}` cannot be resolved: {error}")),

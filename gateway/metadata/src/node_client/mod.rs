@@ -78,12 +78,6 @@ impl HighestRevision {
     }
 }
 
-impl std::fmt::Debug for GrpcMeta {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("GrpcMeta").field("nodes", &self.members.names()).finish_non_exhaustive()
-    }
-}
-
 impl GrpcMeta {
     /// Creates a client for the group that `nodes` (`host:port`) belong to. A name may resolve to several nodes.
     /// Connections are opened when they are needed, so this cannot fail.
@@ -110,7 +104,7 @@ impl GrpcMeta {
         span.end(None);
         self.highest_revision.raise(revision_of(answer.metadata()));
         let outcome = Result::<Outcome, Refusal>::from_message(answer.into_inner());
-        Ok(outcome.map_err(|error| undecodable(&error))??)
+        Ok(outcome.map_err(undecodable)??)
     }
 }
 
@@ -129,7 +123,7 @@ fn bounded<T>(message: T, timeout: Duration, context: Option<TraceContext>) -> R
     request
 }
 
-fn undecodable(error: &DecodeError) -> MetaError {
+fn undecodable(error: DecodeError) -> MetaError {
     MetaError::Damaged(error.to_string())
 }
 
@@ -175,7 +169,7 @@ impl MetaStore for GrpcMeta {
         };
         span.end(None);
         self.highest_revision.raise(revision_of(answer.metadata()));
-        QueryResponse::from_message(answer.into_inner()).map_err(|error| undecodable(&error))
+        QueryResponse::from_message(answer.into_inner()).map_err(undecodable)
     }
 
     async fn propose(&self, command: Command) -> Result<Outcome, MetaError> {
@@ -208,7 +202,7 @@ impl Leases for GrpcMeta {
             async move { leases_client(channel).keep_alive(request).await }
         };
         let answer = leader::call(&self.members, deadline, SideEffects::None, send).await?;
-        Fleet::from_message(answer.into_inner()).map_err(|error| undecodable(&error))
+        Fleet::from_message(answer.into_inner()).map_err(undecodable)
     }
 
     async fn close_session(&self, session: SessionId) -> Result<(), MetaError> {

@@ -50,7 +50,7 @@ async fn relay(
             () = sender.closed() => return,
         };
         let event = match next {
-            Ok(Ok(Some(event))) => WatchEvent::from_message(event).map_err(|error| undecodable(&error)),
+            Ok(Ok(Some(event))) => WatchEvent::from_message(event).map_err(undecodable),
             Ok(Ok(None)) => Err(MetaError::Unavailable("the node ended the watch".to_owned())),
             Ok(Err(status)) => Err(from_status(&status)),
             Err(_) => {

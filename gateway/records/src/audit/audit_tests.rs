@@ -11,7 +11,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use http::{HeaderValue, Method};
 use http_body_util::BodyExt as _;
 use roadstead_access::authentication::{AuthenticatedPrincipal, Principal};
-use roadstead_api::{ObjectLine, PrincipalLine, Record, RecordBody, RecordKind};
+use roadstead_api::{ChangeLine, ObjectLine, PrincipalLine, Record, RecordBody, RecordKind};
 use roadstead_base::secrets::encryption::Keyring;
 use roadstead_base::telemetry::Telemetry;
 use roadstead_metadata::configuration_watch::Snapshots;
@@ -182,13 +182,13 @@ pub(super) fn change(at: Timestamp, action: &str, object: (&str, u64), text: usi
         request: HeaderValue::from_static("r-2"),
         principal: PrincipalLine { kind: "token".into(), id: Some(3), name: "ci".into(), subject: None },
         group: Some(GroupId(1)),
-        action: action.to_owned(),
-        object: ObjectLine { kind: object.0.to_owned(), id: Some(object.1), name: Some("x".repeat(text)) },
-        related: Vec::new(),
-        fields: vec!["url".into(), "password".into()],
-        changes: Vec::new(),
-        rules: None,
-        outcome: "ok".to_owned(),
+        change: ChangeLine {
+            action: action.to_owned(),
+            object: ObjectLine { kind: object.0.to_owned(), id: Some(object.1), name: Some("x".repeat(text)) },
+            fields: vec!["url".into(), "password".into()],
+            outcome: "ok".to_owned(),
+            ..ChangeLine::default()
+        },
     }
 }
 
@@ -271,6 +271,7 @@ async fn records_are_written_as_lines_of_json() {
             "at": "2026-11-27T12:00:00.000Z", "kind": "pull", "gateway": "gw", "request_id": "r-1",
             "principal": {"kind": "token", "id": 3, "name": "ci"}, "group_id": 1, "registry_id": 1,
             "operation": "manifest", "method": "GET", "image": "library/python", "reference": "3.11",
+            "name": "hub.example/library/python",
             "digest": "sha256:ab", "upstream_id": 1, "upstream": "hub", "cache": "hit", "status": 200, "bytes": 42,
             "duration_ms": 0, "client": "10.0.0.7",
         })
@@ -302,7 +303,8 @@ fn special_characters_in_names_are_escaped() {
         duration: Duration::from_millis(1234),
         is_partial: true,
     };
-    let line = String::from_utf8(pull.line(ODD, ResolvedNames { group: None, upstream: Some(ODD) })).unwrap();
+    let line =
+        String::from_utf8(pull.line(ODD, ResolvedNames { group: None, upstream: Some(ODD), host: Some(ODD) })).unwrap();
     let record: Record = serde_json::from_str(&line).unwrap();
     let RecordBody::Pull(read) = record.body else { panic!("{line}") };
     assert_eq!([&record.gateway, &record.principal.name, &read.upstream.unwrap(), &read.error.unwrap()], [ODD; 4]);
@@ -468,11 +470,12 @@ async fn the_oldest_files_are_dropped_if_the_spool_is_full() {
         fixture.write().await;
         fixture.close_active_file().await;
     }
-    let mut files = spool::files(&fixture.tasks.uploader.dir).unwrap();
+    let files = spool::files(&fixture.tasks.uploader.dir).unwrap();
     let max_bytes = files[1].size + files[2].size;
-    assert_eq!(spool::limit_size(&mut files, max_bytes + 1), 2, "two records of the first");
+    assert_eq!(spool::limit_size(&files, max_bytes + 1), 2, "two records of the first");
+    let files = spool::files(&fixture.tasks.uploader.dir).unwrap();
     assert_eq!((files.len(), fixture.spooled()), (2, 2));
-    assert_eq!(spool::limit_size(&mut files, max_bytes), 0);
+    assert_eq!(spool::limit_size(&files, max_bytes), 0);
     assert_eq!(fixture.images().await, ["a/b:3", "a/b:3", "a/b:2", "a/b:2"]);
 }
 
@@ -642,7 +645,7 @@ async fn three_gateways(fixture: &Fixture) -> Vec<String> {
             for number in 0..80_u64 {
                 let at = NOON.after(Duration::from_millis(minute * 60_000 + number * 700 + offset));
                 let record = change(at, &format!("{gateway}{minute:02}{number:02}"), ("upstream", number % 2), 1);
-                all.push((at, record.action.clone()));
+                all.push((at, record.change.action.clone()));
                 text.extend(record.line(gateway).encode());
             }
             let first = NOON.after(Duration::from_millis(minute * 60_000 + offset));
@@ -785,7 +788,7 @@ async fn a_filter_matches_the_fields_of_a_record() {
         log.pull(pull, PullOutcome { upstream: Some(UpstreamId(upstream)), ..outcome(200, "hit") }, 1);
         match events.try_recv() {
             Ok(super::queue::AuditEvent::Pull(pull)) => {
-                let names = ResolvedNames { group: Some(GroupId(1)), upstream: None };
+                let names = ResolvedNames { group: Some(GroupId(1)), upstream: None, host: None };
                 serde_json::from_slice::<Record>(&pull.line("gw", names)).unwrap()
             }
             other => panic!("expected a pull: {other:?}"),

@@ -1,7 +1,6 @@
 //! Decides which requests of the distribution API are recorded in the audit log.
 
 use http::Method;
-use roadstead_proto::image::name::Reference;
 
 use super::record::AuditedPull;
 
@@ -9,10 +8,6 @@ use super::record::AuditedPull;
 /// Neither is a HEAD of a blob, or of a manifest by digest. A HEAD of a tag is recorded, since containerd resolves
 /// the tag with it.
 pub fn is_audited(pull: &AuditedPull, status: u16) -> bool {
-    let is_pull = match (&pull.reference, pull.operation) {
-        _ if pull.method == Method::GET => true,
-        (Reference::Tag(_), "manifest") => true,
-        _ => false,
-    };
-    is_pull && status != 401
+    let is_tag_lookup = pull.operation == "manifest" && pull.reference.tag().is_some();
+    (pull.method == Method::GET || is_tag_lookup) && status != 401
 }

@@ -29,7 +29,7 @@ pub struct AuditedBody {
     log: Arc<AuditLog>,
     /// Turns an error of the body into the one-word reason for the audit record.
     cause: fn(&axum::Error) -> String,
-    /// The data for the audit record. Taken when the final record is written.
+    /// The pull and its outcome, for the interim and final audit records. `drop` moves them out for the final one.
     pull: Option<(AuditedPull, PullOutcome)>,
 }
 

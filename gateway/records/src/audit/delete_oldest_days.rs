@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use roadstead_api::ObjectLine;
 use roadstead_base::reference_clock::ReferenceClock;
 use roadstead_proto::day::Day;
 use roadstead_proto::limits;
@@ -109,14 +108,8 @@ impl AuditRetention {
     /// Records the deletion in the audit log itself, where a query through any gateway finds it.
     async fn record_deletion(&self, day: Day, limit: u64) {
         warn!(%day, limit, "the audit log has reached its part of the storage space: its oldest records were deleted");
-        let record = ChangeRecord {
-            object: ObjectLine { kind: "audit_log".to_owned(), id: None, name: Some(day.to_string()) },
-            ..ChangeRecord::by_system(
-                self.clock.now(),
-                "audit_log.delete_day",
-                format!("ok: the log takes more than {limit} bytes"),
-            )
-        };
-        self.log.change(record).await;
+        let outcome = format!("ok: the log takes more than {limit} bytes");
+        let record = ChangeRecord::by_system(self.clock.now(), "audit_log.delete_day", outcome);
+        self.log.change(record.about("audit_log", None, Some(day.to_string()))).await;
     }
 }

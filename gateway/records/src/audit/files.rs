@@ -207,7 +207,7 @@ impl AuditFiles {
             if !decoded.is_verified {
                 report_unverified(&metrics, &name);
             }
-            keep(decoded.into())
+            keep(decoded)
         });
         Ok(Some(decoding.await?))
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use http::{HeaderValue, Method};
 use roadstead_access::authentication::Principal;
 use roadstead_access::authorization::RuleRefusal;
-use roadstead_api::{ChangeLine, FieldChange, ObjectLine, PrincipalLine, Record, RecordBody, RuleChanges, iso8601};
+use roadstead_api::{ChangeLine, ObjectLine, PrincipalLine, Record, RecordBody, iso8601};
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::Notice;
 use roadstead_proto::image::name::{Reference, RepositoryName};
@@ -89,18 +89,9 @@ pub struct ChangeRecord {
     pub principal: PrincipalLine,
     /// The group that owns the object; `None` where it belongs to no group.
     pub group: Option<GroupId>,
-    /// For example `upstream.update`.
-    pub action: String,
-    pub object: ObjectLine,
-    pub related: Vec<ObjectLine>,
-    /// The names of the changed fields, or of those in a refused request.
-    pub fields: Vec<String>,
-    /// The old and new values of the changed fields. They come from the stored configuration and never from the
-    /// request, whose values may be secret.
-    pub changes: Vec<FieldChange>,
-    pub rules: Option<RuleChanges>,
-    /// `ok`, or the reason of the refusal.
-    pub outcome: String,
+    /// What was changed. Its old and new values come from the stored configuration and never from the request, whose
+    /// values may be secret.
+    pub change: ChangeLine,
 }
 
 /// Placeholder in a merged record for a value that may differ between the merged events.
@@ -118,6 +109,8 @@ pub struct ResolvedNames<'a> {
     pub group: Option<GroupId>,
     /// The name of the upstream.
     pub upstream: Option<&'a str>,
+    /// The start of the image's full name.
+    pub host: Option<&'a str>,
 }
 
 fn text(value: &HeaderValue) -> &str {
@@ -139,6 +132,14 @@ impl JsonLine {
         let _ = serde_json::to_writer(&mut self.0, &value);
         self
     }
+
+    /// Appends `key` and the value, or nothing if there is no value.
+    fn optional(self, key: &str, value: Option<impl Serialize>) -> Self {
+        match value {
+            Some(value) => self.text(key).value(value),
+            None => self,
+        }
+    }
 }
 
 impl PullRecord {
@@ -155,16 +156,14 @@ impl PullRecord {
         let line = line.text(r#"","principal":{"kind":""#).text(principal.kind.label());
         let line = line.text(r#"","id":"#).value(principal.token.map(|id| id.0));
         let line = line.text(r#","name":"#).value(principal.name);
-        let line = match principal.subject() {
-            Some(subject) => line.text(r#","subject":"#).value(subject),
-            None => line,
-        };
+        let line = line.optional(r#","subject":"#, principal.subject());
         let line = line.text(r#"},"group_id":"#).value(names.group.map(|group| group.0));
         let line = line.text(r#","kind":"pull","registry_id":"#).value(pull.registry.0);
         let line = line.text(r#","operation":""#).text(pull.operation);
         let line = line.text(r#"","method":""#).text(pull.method.as_str());
         let line = line.text(r#"","image":""#).text(pull.repository.as_str());
-        let line = line.text(r#"","reference":""#);
+        let name = names.host.map(|host| format!("{host}/{}", pull.repository));
+        let line = line.text("\"").optional(r#","name":"#, name).text(r#","reference":""#);
         let line = match &pull.reference {
             Reference::Tag(tag) => line.text(tag.as_str()),
             Reference::Digest(digest) => line.text(&digest.to_string()),
@@ -173,22 +172,13 @@ impl PullRecord {
             Some(digest) => line.text(r#"","digest":""#).text(text(digest)).text("\""),
             None => line.text(r#"","digest":null"#),
         };
-        let line = match &pull.requested {
-            Some(name) => line.text(r#","requested":"#).value(name),
-            None => line,
-        };
-        let line = match &outcome.warning {
-            Some(notice) => line.text(r#","warning":"#).value(notice.text()),
-            None => line,
-        };
+        let line = line.optional(r#","requested":"#, pull.requested.as_ref());
+        let line = line.optional(r#","warning":"#, outcome.warning.as_ref().map(Notice::text));
         let line = line.text(r#","upstream_id":"#).value(outcome.upstream.map(|id| id.0));
         let line = line.text(r#","upstream":"#).value(names.upstream);
         let line = line.text(r#","cache":""#).text(outcome.cache);
         let line = line.text(r#"","status":"#).value(outcome.status);
-        let line = match &outcome.error {
-            Some(error) => line.text(r#","error":"#).value(error),
-            None => line,
-        };
+        let line = line.optional(r#","error":"#, outcome.error.as_ref());
         let line = line.text(r#","bytes":"#).value(bytes);
         let line = line.text(r#","duration_ms":"#).value(millis(*duration));
         let line = if *is_partial { line.text(r#","is_partial":true"#) } else { line };
@@ -204,18 +194,19 @@ impl ChangeRecord {
             request: HeaderValue::from_static("-"),
             principal: PrincipalLine::system(),
             group: None,
-            action: action.to_owned(),
-            object: ObjectLine::default(),
-            related: Vec::new(),
-            fields: Vec::new(),
-            changes: Vec::new(),
-            rules: None,
-            outcome,
+            change: ChangeLine { action: action.to_owned(), outcome, ..ChangeLine::default() },
         }
     }
 
+    /// Sets the object that the record is about.
+    #[must_use]
+    pub fn about(mut self, kind: &str, id: Option<u64>, name: Option<String>) -> Self {
+        self.change.object = ObjectLine { kind: kind.to_owned(), id, name };
+        self
+    }
+
     pub fn line(self, gateway: &str) -> Record {
-        let Self { at, request, principal, group, action, object, related, fields, changes, rules, outcome } = self;
+        let Self { at, request, principal, group, change } = self;
         Record {
             at: iso8601::format(at),
             gateway: gateway.to_owned(),
@@ -225,7 +216,7 @@ impl ChangeRecord {
             count: None,
             first_at: None,
             is_unverified: false,
-            body: RecordBody::Change(ChangeLine { action, object, related, fields, changes, rules, outcome }),
+            body: RecordBody::Change(change),
         }
     }
 }

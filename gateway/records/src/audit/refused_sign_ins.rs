@@ -12,14 +12,14 @@ use roadstead_base::headers::client_address::ClientNetwork;
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::limits;
-use roadstead_proto::time::{Monotonic, Timestamp};
+use roadstead_proto::time::Monotonic;
 use tracing::warn;
 
 use crate::audit::queue::AuditLog;
 use crate::audit::record::{ChangeRecord, UNKNOWN};
 use crate::audit::repeated_events::MERGE_FOR;
 
-#[derive(Debug, Default, Clone, Copy)]
+#[derive(Default)]
 struct RefusalCount {
     recorded_at: Option<Monotonic>,
     /// The number of refused sign-ins since `recorded_at`.
@@ -54,19 +54,13 @@ impl RefusedSignIns {
         };
         if let Some(times) = summed_up {
             warn!(%client, times, ?request, "sign-ins with wrong credentials were refused");
-            self.audit.change(record(client, times, request, self.clock.now())).await;
+            let outcome = format!("wrong credentials were refused, {times} since the last record");
+            let record = ChangeRecord {
+                request: request.clone(),
+                principal: PrincipalLine { kind: UNKNOWN.to_owned(), name: client.to_string(), ..Default::default() },
+                ..ChangeRecord::by_system(self.clock.now(), "sign_in", outcome)
+            };
+            self.audit.change(record).await;
         }
-    }
-}
-
-fn record(client: IpAddr, times: u64, request: &HeaderValue, at: Timestamp) -> ChangeRecord {
-    ChangeRecord {
-        request: request.clone(),
-        principal: PrincipalLine { kind: UNKNOWN.to_owned(), name: client.to_string(), ..PrincipalLine::default() },
-        ..ChangeRecord::by_system(
-            at,
-            "sign_in",
-            format!("wrong credentials were refused, {times} since the last record"),
-        )
     }
 }

@@ -205,6 +205,7 @@ impl MergedEvents {
                 }
                 if self.detail == Detail::Client {
                     pull.image = several();
+                    pull.name = None;
                 }
             }
             RecordBody::Change(change) => {
@@ -270,9 +271,8 @@ fn event_hash(event: &AuditEvent, client: u64, detail: Detail) -> u64 {
             seeded.hash_one((client, detail, pull.registry, repository, all))
         }
         AuditEvent::Change(record) | AuditEvent::AccessChange(record) => {
-            let action = (detail != Detail::Client).then_some(&record.action);
-            let object = (&record.object, &record.related);
-            let all = is_full.then_some((object, &record.fields, &record.changes, &record.rules, &record.outcome));
+            let action = (detail != Detail::Client).then_some(&record.change.action);
+            let all = is_full.then_some(&record.change);
             seeded.hash_one((client, detail, record.group, action, all))
         }
     }

@@ -12,6 +12,8 @@ use roadstead_proto::image::digest::{decode_hex, encode_hex};
 use roadstead_proto::limits;
 use roadstead_storage::object::SegmentName;
 
+use super::tail::SegmentTail;
+
 const PURPOSE: &str = "roadstead audit log v1";
 /// The prefix of the HMAC in the comment of the gzip header.
 const SCHEME: &str = "hmac-sha256=";
@@ -23,14 +25,6 @@ pub(super) const SEGMENT_READ_MAX: u64 = 2 * limits::AUDIT_SEGMENT_BYTES;
 pub struct SegmentFormat {
     /// The current key, then those from before a key rotation.
     keys: Arc<[hmac::Key]>,
-}
-
-/// The content of a file.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct DecodedSegment {
-    pub(super) lines: Vec<u8>,
-    /// Whether a gateway of this cluster wrote exactly these lines under this name.
-    pub(super) is_verified: bool,
 }
 
 /// Derives a separate HMAC key for each file name, so that a file fails verification if it is renamed.
@@ -52,7 +46,7 @@ impl SegmentFormat {
     }
 
     /// Decodes a file as far as it is readable.
-    pub(super) fn decode(&self, name: &SegmentName, file: &[u8]) -> DecodedSegment {
+    pub(super) fn decode(&self, name: &SegmentName, file: &[u8]) -> SegmentTail {
         let mut lines = Vec::new();
         let mut decoder = GzDecoder::new(file);
         let is_whole = decoder.by_ref().take(SEGMENT_READ_MAX).read_to_end(&mut lines).is_ok();
@@ -65,7 +59,7 @@ impl SegmentFormat {
             && tag.is_some_and(|tag| {
                 self.keys.iter().any(|key| hmac::verify(&file_key(key, name), &lines, &tag).is_ok())
             });
-        DecodedSegment { lines, is_verified }
+        SegmentTail { lines, is_verified, ..SegmentTail::default() }
     }
 }
 
@@ -88,7 +82,8 @@ mod tests {
         let format = SegmentFormat::new(&keyring);
         let name = name("gw-1-1.jsonl.gz");
         let file = format.encode(&name, LINES).unwrap();
-        assert_eq!(format.decode(&name, &file), DecodedSegment { lines: LINES.to_vec(), is_verified: true });
+        let decoded = format.decode(&name, &file);
+        assert_eq!((&*decoded.lines, decoded.is_verified), (LINES, true));
         let rotated = Keyring::from_hex(&format!("{} {}", other.to_hex().expose(), keyring.to_hex().expose())).unwrap();
         assert!(SegmentFormat::new(&rotated).decode(&name, &file).is_verified, "the former key is still known");
 

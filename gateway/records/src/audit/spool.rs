@@ -5,7 +5,6 @@
 //! active file of a killed process counts as closed for the next process. Its last line may be incomplete; readers skip
 //! such a line.
 
-use std::collections::HashSet;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -94,14 +93,14 @@ impl AuditSpool {
     /// Appends as many lines as fit into one file, at least one.
     fn append_some(&mut self, lines: &[SpoolLine]) -> io::Result<usize> {
         let day = Day::of(lines[0].at);
-        let at = lines[0].at;
         if self.open.as_ref().is_some_and(|open| open.day != day || !open.has_room_for(&lines[0])) {
             self.close();
         }
-        let open = match &mut self.open {
+        let open = match self.open.take() {
             Some(open) => open,
-            none => none.insert(create(&self.dir, &self.gateway, &mut self.sequence, &self.active, day, at)?),
+            None => self.create(lines[0].at)?,
         };
+        let open = self.open.insert(open);
         let mut batch = Vec::new();
         let mut count = 0;
         for line in lines {
@@ -117,6 +116,23 @@ impl AuditSpool {
         self.floor.admit(&open.file, batch.len() as u64)?;
         open.file.write_all(&batch)?;
         Ok(count)
+    }
+
+    fn create(&mut self, first: Timestamp) -> io::Result<ActiveSpoolFile> {
+        let day = Day::of(first);
+        let number = self.sequence.wrapping_add(1);
+        let name = SegmentName::new(day, format!("{}-{:015}-{number:016x}.jsonl{COMPRESSED}", self.gateway, first.0));
+        let name = name.ok_or_else(|| io::Error::other("the name of a segment is invalid"))?;
+        let path = path_of(&self.dir, &name);
+        // The name is marked as being written before the file is created, so that the upload task never mistakes it
+        // for a finished file.
+        self.active.set(Some(name));
+        let file = File::create_new(path).inspect_err(|_| self.active.set(None))?;
+        // The number is used up only after the file was created. The files of a process thus have no gaps in their
+        // numbers, and a deleted file can be noticed.
+        self.sequence = number;
+        File::open(&self.dir)?.sync_all()?;
+        Ok(ActiveSpoolFile { file, day, first, bytes: 0, is_synced: true })
     }
 
     /// Whether the file that is being written should be closed: it has reached its maximum age, or the clock was set
@@ -166,29 +182,6 @@ impl ActiveSpoolFile {
         // rely on this to skip files by their start time.
         self.bytes == 0 || (is_small && line.at.since(self.first) < limits::AUDIT_SEGMENT_AGE)
     }
-}
-
-fn create(
-    dir: &Path,
-    gateway: &str,
-    sequence: &mut u64,
-    active: &ActiveSegment,
-    day: Day,
-    first: Timestamp,
-) -> io::Result<ActiveSpoolFile> {
-    let number = sequence.wrapping_add(1);
-    let name = SegmentName::new(day, format!("{gateway}-{:015}-{number:016x}.jsonl{COMPRESSED}", first.0));
-    let name = name.ok_or_else(|| io::Error::other("the name of a segment is invalid"))?;
-    let path = path_of(dir, &name);
-    // The name is marked as being written before the file is created, so that the upload task never mistakes it for a
-    // finished file.
-    active.set(Some(name));
-    let file = File::create_new(path).inspect_err(|_| active.set(None))?;
-    // The number is used up only after the file was created. The files of a process thus have no gaps in their numbers,
-    // and a deleted file can be noticed.
-    *sequence = number;
-    File::open(dir)?.sync_all()?;
-    Ok(ActiveSpoolFile { file, day, first, bytes: 0, is_synced: true })
 }
 
 /// Replaces the characters of a gateway's name that are not allowed in a file name.
@@ -249,11 +242,10 @@ pub(super) fn closed_files(dir: &Path, active: &ActiveSegment) -> io::Result<Vec
 }
 
 /// Removes the oldest files until the rest takes at most `max_bytes` bytes. Returns how many records were lost.
-pub(super) fn limit_size(files: &mut Vec<SpoolFile>, max_bytes: u64) -> u64 {
+pub(super) fn limit_size(files: &[SpoolFile], max_bytes: u64) -> u64 {
     let mut lost = 0;
     let mut total: u64 = files.iter().map(|file| file.size).sum();
-    let mut removed = HashSet::new();
-    for file in files.iter() {
+    for file in files {
         if total <= max_bytes {
             break;
         }
@@ -262,8 +254,6 @@ pub(super) fn limit_size(files: &mut Vec<SpoolFile>, max_bytes: u64) -> u64 {
             lost += lines as u64;
         }
         total -= file.size;
-        removed.insert(file.name.clone());
     }
-    files.retain(|file| !removed.contains(&file.name));
     lost
 }

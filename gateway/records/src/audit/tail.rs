@@ -5,24 +5,17 @@
 use roadstead_api::{Record, iso8601};
 use roadstead_proto::time::Timestamp;
 
-use super::segment::DecodedSegment;
-
 #[derive(Debug, Clone, Default)]
 pub(super) struct SegmentTail {
     /// The content of the file from `offset` on. The last line may be incomplete.
     pub(super) lines: Vec<u8>,
     pub(super) offset: usize,
+    /// Whether a gateway of this cluster wrote exactly these lines under the name of this file.
     pub(super) is_verified: bool,
     /// The time of the newest record before `offset`.
     pub(super) earlier_record: Option<Timestamp>,
     /// The time of the newest record of a change (not of a pull) before `offset`.
     pub(super) earlier_change: Option<Timestamp>,
-}
-
-impl From<DecodedSegment> for SegmentTail {
-    fn from(DecodedSegment { lines, is_verified }: DecodedSegment) -> Self {
-        Self { lines, is_verified, ..Self::default() }
-    }
 }
 
 impl SegmentTail {

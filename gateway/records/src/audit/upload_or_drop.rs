@@ -47,9 +47,9 @@ impl Uploader {
         let active = self.active.clone();
         let space = self.space.limit();
         let limited = offload(move || {
-            let mut files = spool::closed_files(&dir, &active).unwrap_or_default();
+            let files = spool::closed_files(&dir, &active).unwrap_or_default();
             let volume = volume_of(&dir).map_or(u64::MAX, |volume| volume.total);
-            spool::limit_size(&mut files, AUDIT_SPOOL_MAX.min(volume / AUDIT_SPOOL_PART).min(space))
+            spool::limit_size(&files, AUDIT_SPOOL_MAX.min(volume / AUDIT_SPOOL_PART).min(space))
         });
         if let Ok(lost) = limited.await
             && lost > 0

@@ -264,10 +264,11 @@ fn encode(event: &AuditEvent, gateway: &str, snapshot: &Snapshot) -> Vec<u8> {
 
 fn names<'a>(snapshot: &'a Snapshot, record: &PullRecord) -> ResolvedNames<'a> {
     let Some(view) = snapshot.registries.get(&record.pull.registry) else { return ResolvedNames::default() };
-    let upstream =
-        view.upstreams.iter().map(|view| &view.upstream).find(|upstream| Some(upstream.id) == record.outcome.upstream);
+    let upstream = record.outcome.upstream.and_then(|id| view.upstream(id));
+    let refused_at = record.outcome.refusal.as_ref().and_then(|refusal| view.upstream(refusal.upstream?));
     ResolvedNames {
         group: Some(view.registry.group).filter(|group| record.pull.is_visible_to(*group)),
-        upstream: upstream.map(|upstream| upstream.settings.name.as_str()),
+        upstream: upstream.map(|one| one.upstream.settings.name.as_str()),
+        host: refused_at.or(upstream).map(|one| &*one.host),
     }
 }

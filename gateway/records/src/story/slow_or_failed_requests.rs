@@ -15,7 +15,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode};
 use http_body::{Body as _, Frame, SizeHint};
 use roadstead_access::authentication::Principal;
-use roadstead_access::authorization::Permit;
+use roadstead_access::authorization::Candidates;
 use roadstead_base::headers::client_address::OverTls;
 use roadstead_base::telemetry::steps;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId};
@@ -55,7 +55,7 @@ pub struct RunningStory {
     url: Option<(&'static str, String)>,
     /// The client's identity. `None` if its credentials are not valid.
     pub principal: Option<Principal>,
-    pub permit: Option<Permit>,
+    pub candidates: Option<Candidates>,
     /// The status of the response, its cache status, and the time from the request to the response headers.
     response: Option<(StatusCode, &'static str, Duration)>,
     failure: Option<Step>,
@@ -87,12 +87,12 @@ impl RunningStory {
             method: head.method.clone(),
             url,
             principal: None,
-            permit: None,
+            candidates: None,
             response: None,
             failure: None,
             sent: 0,
             is_complete: false,
-            _running: log.running(),
+            _running: log.running.token(),
         })
     }
 
@@ -173,7 +173,7 @@ impl RunningStory {
     /// The timeline of the request for its diagnostic record: the authorisation decision, the events in `traced`, and
     /// the outcome.
     fn all_steps(&self, traced: Vec<Step>, explanation: Option<&Step>, duration: Duration) -> Vec<Step> {
-        let mut all = self.permit.as_ref().map(Permit::steps).unwrap_or_default();
+        let mut all = self.candidates.as_ref().map(|candidates| candidates.steps(0)).unwrap_or_default();
         all.extend(traced);
         if let Some((status, cache, after)) = self.response.filter(|(status, ..)| status.is_success()) {
             if cache == "hit" {
@@ -198,7 +198,8 @@ impl RunningStory {
     /// registry. For a signed-in client without access to that group, it is the client's own group. This keeps such a
     /// client from flooding another group's records.
     fn group(&self) -> Option<GroupId> {
-        let of_registry = self.request.registry.and_then(|id| self.log.group_of(id));
+        let snapshot = self.log.snapshots.current();
+        let of_registry = self.request.registry.and_then(|id| Some(snapshot.registries.get(&id)?.registry.group));
         match &self.principal {
             Some(Principal::Authenticated(client)) => {
                 Some(of_registry.filter(|group| client.can_see(*group)).unwrap_or(client.group))
@@ -210,9 +211,9 @@ impl RunningStory {
     fn story(&self, explanation: Step, steps: Vec<Step>) -> Story {
         let name = self.principal.as_ref().map(Principal::name);
         Story {
-            at: self.log.now(),
+            at: self.log.clock.now(),
             request_id: self.request.id.to_str().unwrap_or("-").to_owned(),
-            gateway: self.log.gateway().to_owned(),
+            gateway: self.log.gateway.clone(),
             group: self.group(),
             registry: self.request.registry,
             repository: self.request.repository.clone(),
@@ -249,7 +250,7 @@ impl RunningStory {
         }
         span.text("client.address", self.request.client);
         span.text("roadstead.request_id", self.request.id.to_str().unwrap_or("-"));
-        span.text("roadstead.gateway", self.log.gateway());
+        span.text("roadstead.gateway", &self.log.gateway);
         if let Some((status, cache, _)) = self.response {
             span.number("http.response.status_code", status.as_u16());
             span.number("http.response.body.size", self.sent);

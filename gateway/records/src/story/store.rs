@@ -10,17 +10,16 @@ use std::time::Duration;
 use roadstead_base::headers::client_address::ClientNetwork;
 use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_proto::clock::Clock;
-use roadstead_proto::configuration::registry::{GroupId, RegistryId};
+use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::metadata::MetaStore;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::records::story::search::{FoundStories, StoryQuery};
 use roadstead_proto::records::story::{Cause, Story};
-use roadstead_proto::time::{MINUTE, Monotonic, Timestamp};
+use roadstead_proto::time::{MINUTE, Monotonic};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::metrics::RecordMetrics;
 use crate::statistics::{BatchSender, Buffer, FLUSH_TIMEOUT};
@@ -40,13 +39,13 @@ const CLIENTS_MAX: usize = 10_000;
 
 /// Writes the diagnostic records of failed or slow requests to the metadata, and searches the records of all gateways.
 pub struct StoryLog {
-    gateway: String,
+    pub(super) gateway: String,
     meta: Arc<dyn MetaStore>,
-    snapshots: Arc<Snapshots>,
-    clock: Arc<dyn Clock>,
+    pub(super) snapshots: Arc<Snapshots>,
+    pub(super) clock: Arc<dyn Clock>,
     metrics: RecordMetrics,
     sender: BatchSender<UnsentStories>,
-    running: TaskTracker,
+    pub(super) running: TaskTracker,
     /// Set at shutdown: the time at which the gateway closes its remaining connections.
     closes_at: OnceLock<Instant>,
 }
@@ -121,22 +120,6 @@ impl StoryLog {
         }
     }
 
-    pub(super) fn gateway(&self) -> &str {
-        &self.gateway
-    }
-
-    pub(super) fn now(&self) -> Timestamp {
-        self.clock.now()
-    }
-
-    pub(super) fn group_of(&self, registry: RegistryId) -> Option<GroupId> {
-        self.snapshots.current().registries.get(&registry).map(|view| view.registry.group)
-    }
-
-    pub(super) fn running(&self) -> TaskTrackerToken {
-        self.running.token()
-    }
-
     /// Sets the time at which a shutdown closes the remaining connections. Responses that break off from then on were
     /// ended by this gateway, and not by their clients.
     pub fn connections_close_at(&self, deadline: Instant) {
@@ -198,6 +181,8 @@ impl StoryLog {
 
 #[cfg(test)]
 mod tests {
+    use roadstead_proto::time::Timestamp;
+
     use super::*;
 
     fn of_client(number: u32) -> Story {

@@ -18,6 +18,7 @@ use crate::management_api::{ManagementWorld, of_group, v4};
 use crate::support::world::{World, eventually, pause_time};
 
 const REGISTRY: &str = "/api/v1/registries/1";
+const RULES: &str = "/api/v1/groups/1/rules";
 const WARM_UP: &str = "/api/v1/registries/1/warm_up";
 
 /// The audit log has its smallest daily limit, 2 MiB.
@@ -28,7 +29,7 @@ async fn with_small_log() -> ManagementWorld {
 /// Ten rules of 2 kB, which differ from those of other rounds.
 fn long_rules(effect: &str, round: u32) -> Value {
     let teams: Vec<_> = (0..10).map(|team| format!("{team:0200}")).collect();
-    let rule = |number| json!({ "effect": effect, "image": format!("a/r{round}-{number}"), "teams": teams });
+    let rule = |number| json!({ "effect": effect, "image": format!("a.example/r{round}-{number}"), "teams": teams });
     json!({ "rules": (0..10).map(rule).collect::<Vec<_>>() })
 }
 
@@ -46,7 +47,7 @@ fn new_values<'a>(records: &'a [Value], field: &str) -> Vec<&'a str> {
 #[tokio::test]
 async fn the_rules_of_a_record_are_cut() {
     let mut office = ManagementWorld::open().await;
-    office.maintainer().patch(REGISTRY, long_rules("deny", 0)).await;
+    office.maintainer().patch(RULES, long_rules("deny", 0)).await;
     let records = changes(&mut office).await;
     assert_eq!(records[0]["rules"]["added"][0].as_str().unwrap().chars().count(), 1024 + 1);
 }
@@ -54,51 +55,50 @@ async fn the_rules_of_a_record_are_cut() {
 #[tokio::test]
 async fn other_rules_in_the_same_change_hide_no_rule_that_decides_access() {
     let mut office = ManagementWorld::open().await;
-    let rules: Vec<_> = (0..12).map(|number| json!({ "effect": "deny", "image": format!("a/{number}") })).collect();
-    office.maintainer().patch(REGISTRY, json!({ "rules": rules })).await;
-    office.maintainer().patch(REGISTRY, long_rules("warn", 0)).await;
-    assert_eq!(changes(&mut office).await[0]["rules"]["removed"][11], "deny a/11");
+    let deny = |number| json!({ "effect": "deny", "image": format!("a.example/{number}") });
+    let rules: Vec<_> = (0..12).map(deny).collect();
+    office.maintainer().patch(RULES, json!({ "rules": rules })).await;
+    office.maintainer().patch(RULES, long_rules("warn", 0)).await;
+    assert_eq!(changes(&mut office).await[0]["rules"]["removed"][11], "deny a.example/11");
 }
 
 #[tokio::test]
 async fn changes_of_access_keep_their_values_after_a_flood_of_other_changes() {
     let mut office = with_small_log().await;
     for round in 0..60 {
-        assert_eq!(office.maintainer().patch(REGISTRY, long_rules("warn", round)).await.status, 200);
+        assert_eq!(office.maintainer().patch(RULES, long_rules("warn", round)).await.status, 200);
     }
     for is_open in [true, false].repeat(12) {
         office.maintainer().patch(REGISTRY, json!({ "anonymous_pull": is_open })).await;
     }
     office.maintainer().patch("/api/v1/upstreams/1", json!({ "username": "me", "password": "secret" })).await;
-    office
-        .maintainer()
-        .patch(&format!("{REGISTRY}/rules"), json!({ "add": [{ "effect": "deny", "image": "a" }] }))
-        .await;
+    office.maintainer().patch(RULES, json!({ "add": [{ "effect": "deny", "image": "**/a" }] })).await;
 
     let records = changes(&mut office).await;
     assert!(records.iter().any(|record| record["object"]["name"] == "*"), "the flood is summarised");
     assert_eq!(new_values(&records, "anonymous_pull").len(), 24);
     assert_eq!(new_values(&records, "username"), ["me"]);
-    assert!(records.iter().any(|record| record["rules"]["added"] == json!(["deny a"]) && record["object"]["id"] == 1));
+    let denial = records.iter().find(|record| record["rules"]["added"] == json!(["deny **/a"])).unwrap();
+    assert_eq!((&denial["action"], &denial["object"]["id"]), (&json!("group.update"), &json!(1)));
 }
 
 #[tokio::test]
 async fn a_group_that_has_used_its_part_of_the_log_is_refused_and_others_are_not() {
     let office = with_small_log().await;
     let mut round = 0;
-    while office.maintainer().patch(REGISTRY, long_rules("deny", round)).await.status == 200 {
+    while office.maintainer().patch(RULES, long_rules("deny", round)).await.status == 200 {
         round += 1;
         assert!(round < 60, "the changes are not limited");
     }
-    let refused = office.maintainer().patch(REGISTRY, long_rules("deny", round)).await;
+    let refused = office.maintainer().patch(RULES, long_rules("deny", round)).await;
     assert!(refused.body.to_string().contains("too many changes today"), "{refused:?}");
     assert_eq!(office.maintainer().patch(REGISTRY, json!({ "anonymous_pull": true })).await.status, 200);
-    assert_eq!(office.admin().patch(REGISTRY, long_rules("deny", round)).await.status, 200);
-    assert_eq!(office.other_maintainer().patch("/api/v1/registries/2", long_rules("deny", 0)).await.status, 200);
+    assert_eq!(office.admin().patch(RULES, long_rules("deny", round)).await.status, 200);
+    assert_eq!(office.other_maintainer().patch("/api/v1/groups/2/rules", long_rules("deny", 0)).await.status, 200);
     office.world.clock.advance(std::time::Duration::from_secs(24 * 3600));
     eventually("the gateway has heard from the metadata", async || office.reader().get(REGISTRY).await.status == 200)
         .await;
-    assert_eq!(office.maintainer().patch(REGISTRY, long_rules("deny", 0)).await.status, 200);
+    assert_eq!(office.maintainer().patch(RULES, long_rules("deny", 0)).await.status, 200);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

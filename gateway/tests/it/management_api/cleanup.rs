@@ -207,8 +207,9 @@ async fn images_of_a_group_far_over_quota_are_served_and_not_stored() {
 #[tokio::test]
 async fn a_pinned_image_outlives_the_age_limit_and_an_outage() {
     let (mut office, [_, pinned]) = with_images(["old", "pinned"]).await;
-    let pin = json!({ "effect": "pin", "image": "a", "tag": "pinned", "digest": pinned.digest() });
-    assert_eq!(office.maintainer().patch("/api/v1/registries/1/rules", json!({ "add": [pin] })).await.status, 200);
+    let name = format!("{}/a", office.world.upstream().addr());
+    let pin = json!({ "effect": "pin", "image": name, "tag": "pinned", "digest": pinned.digest() });
+    assert_eq!(office.maintainer().patch("/api/v1/groups/1/rules", json!({ "add": [pin] })).await.status, 200);
     office.world.clock.advance(32 * DAY);
     office.world.restart().await;
 

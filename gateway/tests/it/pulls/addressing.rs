@@ -148,16 +148,18 @@ async fn an_upstream_serves_the_registry_that_it_stands_for() {
 }
 
 #[tokio::test]
-async fn the_only_upstream_of_a_registry_serves_docker_hub_by_its_path() {
+async fn the_only_upstream_of_a_registry_serves_docker_hub_only_if_it_stands_for_it() {
     let image = Image::builder(1).layers(&[100]).build();
     let path = |namespace: &str| format!("{}?ns={namespace}", manifest("library/demo", "1"));
-    for (stands_for, expected) in [(None, StatusCode::OK), ("quay.io".parse().ok(), StatusCode::NOT_FOUND)] {
-        let world = World::with(vec![Config::default()], |settings| settings[0].stands_for = stands_for).await;
+    for (stands_for, expected) in [("docker.io", 200), ("quay.io", 404), ("", 404)] {
+        let world =
+            World::with(vec![Config::default()], |settings| settings[0].stands_for = stands_for.parse().ok()).await;
         world.upstream().push("library/demo", "1", &image);
         let answer = world.get(&path("docker.io")).await;
-        assert_eq!((answer.status, answer.header("oci-namespace") == "docker.io"), (expected, expected.is_success()));
+        assert_eq!(answer.status, expected, "{stands_for}");
+        assert_eq!(answer.header("oci-namespace") == "docker.io", answer.status.is_success());
         assert_eq!(world.get(&path("ghcr.io")).await.status, StatusCode::NOT_FOUND);
-        assert_eq!(bare(&world, Method::GET, &path("docker.io")).await.status, StatusCode::NOT_FOUND);
+        assert_eq!(bare(&world, Method::GET, &path("docker.io")).await.status, expected, "{stands_for}");
     }
 }
 

@@ -52,6 +52,104 @@ async fn create(office: &ManagementWorld, group: &str, name: &str) -> (u64, Valu
 }
 
 #[tokio::test]
+async fn a_mirror_request_without_a_host_is_answered_by_docker_hub_alone() {
+    let office = three_upstreams().await;
+    let digest = push(&office, HARDENED, "acme/app");
+    push(&office, HARDENED, "app");
+    let by_digest = format!("acme/app/manifests/{digest}");
+    let is_unknown_to_mirrors = async || {
+        for base in ["/v2", "/all/v2"] {
+            for path in ["acme/app/manifests/1", "app/manifests/1", "acme/app/tags/list", by_digest.as_str()] {
+                assert_eq!(get(&office, &format!("{base}/{path}")).await.status, 404, "{base}/{path}");
+            }
+        }
+    };
+    is_unknown_to_mirrors().await;
+    assert_eq!(office.world.upstreams[HARDENED].counters().total(), 0);
+
+    // With a prefix, the upstreams are asked in order. Their cached copies do not reach the mirror.
+    assert_eq!(pull(&office, "all/acme/app").await.digest(), digest);
+    is_unknown_to_mirrors().await;
+
+    office.admin().patch("/api/v1/upstreams/1", json!({ "on_error": "next" })).await;
+    office.world.upstreams[HUB].set_faults([Fault::status(503, "UNAVAILABLE")]);
+    push(&office, HARDENED, "acme/tool");
+    assert_eq!(pull(&office, "acme/tool").await.status, 502);
+}
+
+#[tokio::test]
+async fn an_owned_name_comes_before_a_derived_prefix_but_not_before_a_chosen_one() {
+    let office = three_upstreams().await;
+    let (owned, prefixed) = (push(&office, GHCR, "my-org/app"), push(&office, HARDENED, "app"));
+    office.admin().patch("/api/v1/upstreams/3", json!({ "owns": ["my-org/**"] })).await;
+    let (id, prefix) = create(&office, "1", "my-org").await;
+    assert_eq!(prefix, "my-org");
+    assert_eq!(pull(&office, "my-org/app").await.digest(), owned);
+
+    office.admin().patch(&format!("/api/v1/registries/{id}"), json!({ "prefix": "my-org" })).await;
+    assert_eq!(pull(&office, "my-org/app").await.digest(), prefixed);
+}
+
+#[tokio::test]
+async fn a_prefix_works_together_with_ns_unless_it_may_be_an_account_at_that_host() {
+    let office = three_upstreams().await;
+    let (public, private) = (push(&office, GHCR, "org/app"), push(&office, HARDENED, "app"));
+    office.admin().patch("/api/v1/upstreams/2", json!({ "stands_for": "corp.example" })).await;
+    let (id, _) = create(&office, "1", "ci").await;
+    office.admin().put(&format!("/api/v1/registries/{id}/upstreams"), json!({ "upstream_ids": [2, 3] })).await;
+    for (path, digest) in [
+        ("/v2/all/org/app/manifests/1?ns=ghcr.io", &public),
+        ("/v2/all/app/manifests/1?ns=corp.example", &private),
+        ("/v2/ci/org/app/manifests/1?ns=ghcr.io", &public),
+        ("/v2/ci/corp.example/app/manifests/1?ns=corp.example", &private),
+    ] {
+        assert_eq!(get(&office, path).await.digest(), *digest, "{path}");
+    }
+    let missing = get(&office, "/v2/ci/app/manifests/1?ns=corp.example").await;
+    assert!(missing.status == 404 && missing.message().contains("the path /v2/ci/corp.example"), "{missing:?}");
+}
+
+#[tokio::test]
+async fn a_host_with_a_port_has_one_full_name_in_all_its_forms() {
+    let office = three_upstreams().await;
+    let (digest, _) = (push(&office, HARDENED, "team/app"), push(&office, HUB, "team/app"));
+    office.admin().patch("/api/v1/upstreams/2", json!({ "stands_for": "corp.example:5050" })).await;
+    let paths = [
+        "/v2/team/app/manifests/1?ns=corp.example:5050",
+        "/v2/all/corp.example:5050/team/app/manifests/1",
+        "/v2/all/corp.example/team/app/manifests/1",
+    ];
+    for path in paths {
+        assert_eq!(get(&office, path).await.digest(), digest, "{path}");
+    }
+    assert_eq!(pull(&office, "all/corp.example:443/team/app").await.status, 404);
+
+    let deny = json!({ "effect": "deny", "image": "corp.example:5050/team/app" });
+    office.maintainer().patch("/api/v1/groups/1/rules", json!({ "add": [deny] })).await;
+    for path in paths {
+        assert_eq!(get(&office, path).await.status, 403, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn upstreams_that_are_created_as_in_the_tutorial_of_gitlab_are_asked_in_order() {
+    let office = ManagementWorld::over(World::with(vec![Config::default(); 4], |_| {}).await).await;
+    let maintainer = office.other_maintainer();
+    let id = maintainer.post(&of_group("2", "registries"), json!({ "name": "tutorial" })).await.id();
+    let hosts = ["docker.io", "dhi.io", "mcr.microsoft.com", "quay.io"];
+    for (upstream, host) in office.world.upstreams.iter().zip(hosts) {
+        let fields = json!({ "name": host, "url": upstream.url() });
+        assert_eq!(maintainer.post(&v4(&format!("registries/{id}/upstreams")), fields).await.status, 201);
+    }
+    for (first, name) in ["library/python", "python", "dotnet/sdk", "prometheus/prometheus"].into_iter().enumerate() {
+        // All later upstreams have other images of this name.
+        let digests: Vec<_> = (first..hosts.len()).map(|upstream| push(&office, upstream, name)).collect();
+        let pulled = pull(&office, &format!("virtual_registries/container/{id}/{name}")).await;
+        assert_eq!(pulled.digest(), digests[0], "{name}");
+    }
+}
+
+#[tokio::test]
 async fn a_prefix_takes_no_request_from_the_mirror() {
     let office = three_upstreams().await;
     let hardened = push(&office, HARDENED, "redis");
@@ -156,7 +254,7 @@ async fn in_an_outage_one_word_is_the_official_image_only_if_it_was_before() {
     }
     let key = TagKey { registry: RegistryId(1), repository: "mysql".parse().unwrap(), tag: "1".parse().unwrap() };
     eventually("the route is recorded", async || {
-        office.world.meta.tag(&key, Consistency::Local).await.unwrap().route.is_some()
+        office.world.meta.route(&key, Consistency::Local).await.unwrap().is_some()
     })
     .await;
 

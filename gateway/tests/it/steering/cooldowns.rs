@@ -1,20 +1,22 @@
 //! A tag answers with the newest digest that has been known for long enough.
 
-use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::cache::entry::TagKey;
+use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
-use roadstead_synthetic::image::{Form, Image};
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_synthetic::image::{Form, Image, Manifest};
 use roadstead_synthetic::index::Index;
-use roadstead_synthetic::registry::Fault;
-use serde_json::json;
+use roadstead_synthetic::registry::{Config, Fault};
+use serde_json::{Value, json};
 
-use super::{DAY, SHOP, image};
+use super::{DAY, HARDENED, HUB, SHOP, image, with_one_upstream, with_python};
 use crate::management_api::ManagementWorld;
-use crate::support::world::{Answer, eventually};
+use crate::support::world::{Answer, World, eventually};
 
 /// With a cooldown of three days, `app:1` has had image 1 for four days, and image 2 since today.
 async fn with_held_image() -> ManagementWorld {
-    let office = ManagementWorld::open().await;
+    let office = with_one_upstream().await;
     office.add_rule("cooldown ** 3d").await;
     office.pull_after_a_night_with(&image(1)).await;
     office.world.clock.advance(3 * DAY);
@@ -30,8 +32,8 @@ impl ManagementWorld {
 
 #[tokio::test]
 async fn over_weeks_of_nightly_images_no_pull_fails_and_only_the_first_is_young() {
-    let mut office = ManagementWorld::open().await;
-    office.add_rule("cooldown app 3d").await;
+    let mut office = with_one_upstream().await;
+    office.add_rule("cooldown corp.example/app 3d").await;
     let outage = 12..17;
     // The nights whose image Roadstead has seen.
     let mut seen: Vec<u64> = Vec::new();
@@ -105,9 +107,9 @@ async fn the_first_digest_of_a_tag_is_served_and_reported_although_another_tag_h
 
 #[tokio::test]
 async fn a_strict_cooldown_refuses_new_tags_and_unknown_digests_but_no_signature() {
-    let office = ManagementWorld::open().await;
+    let office = with_one_upstream().await;
     office.add_rule("cooldown ** 3d strict").await;
-    let signature = Image::artifact(7, "application/vnd.example.signature", image(1).manifest(), 10);
+    let signature = Image::artifact(7, "application/vnd.dev.sigstore.bundle.v0.3+json", image(1).manifest(), 10);
     office.world.upstream().push("app", "1", &image(1));
     office.world.upstream().push("app", "unpulled", &image(2));
     office.world.upstream().push("app", "signature", &signature);
@@ -115,7 +117,7 @@ async fn a_strict_cooldown_refuses_new_tags_and_unknown_digests_but_no_signature
     assert_eq!(office.by_digest(image(2).digest()).await.status, 403);
     assert_eq!(office.by_digest(signature.digest()).await.status, 200);
 
-    office.add_rule(&format!("release app@{}", image(2).digest())).await;
+    office.add_rule(&format!("release corp.example/app@{}", image(2).digest())).await;
     assert_eq!(office.by_digest(image(2).images()[0].digest()).await.status, 200, "the platform of a released index");
     office.until_recorded(&image(1)).await;
     office.world.clock.advance(3 * DAY);
@@ -123,8 +125,63 @@ async fn a_strict_cooldown_refuses_new_tags_and_unknown_digests_but_no_signature
 }
 
 #[tokio::test]
+async fn a_strict_cooldown_holds_an_image_that_has_the_fields_of_a_signature_or_an_index() {
+    let office = with_one_upstream().await;
+    office.add_rule("cooldown ** 3d strict").await;
+    let (other, plain) = (image(1), Image::builder(9).layers(&[1000]).build());
+    let subject = json!({ "mediaType": other.manifest().media_type(), "digest": other.digest(), "size": 1 });
+    for (field, value, suffix) in [("subject", subject, ".sig"), ("manifests", json!([]), "")] {
+        let mut fields: Value = serde_json::from_slice(plain.manifest().bytes()).unwrap();
+        fields[field] = value;
+        let disguised = Manifest::raw(plain.manifest().media_type(), fields.to_string());
+        let signature_tag = format!("{}{suffix}", other.digest().replace(':', "-"));
+        for tag in [field, signature_tag.as_str()] {
+            office.world.upstream().push("app", tag, &disguised);
+        }
+        for reference in [disguised.digest(), signature_tag.as_str(), field] {
+            let refused = office.request_as(SHOP, &format!("app/manifests/{reference}")).await;
+            assert!(refused.status == 403 && refused.message().contains("held until"), "{field}: {refused:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_name_keeps_its_image_while_that_of_an_earlier_upstream_is_new() {
+    // The second name is an official image at first.
+    for (name, old_upstream, old_name, new_upstream) in
+        [("team/app", HARDENED, "team/app", HUB), ("python", HUB, "library/python", HARDENED)]
+    {
+        let office = with_python().await;
+        let (old, new, tagged) = (image(3), image(4), format!("{name}:1"));
+        let pulled = async || office.pull_as(SHOP, &format!("all/{tagged}")).await.digest();
+        office.add_rule("cooldown ** 3d").await;
+        office.world.upstreams[old_upstream].push(old_name, "1", &old);
+        assert_eq!(pulled().await, old.digest(), "{name}");
+        let key = TagKey { registry: RegistryId(1), repository: name.parse().unwrap(), tag: "1".parse().unwrap() };
+        let route = async || office.world.meta.route(&key, Consistency::Local).await.unwrap();
+        eventually("the route is recorded", async || route().await.is_some()).await;
+        office.wait_days(4).await;
+
+        office.world.upstreams[new_upstream].push(name, "1", &new);
+        for round in ["cold", "warm"] {
+            assert_eq!(pulled().await, old.digest(), "{name}, {round}");
+        }
+        for digest in [new.digest(), new.images()[0].digest()] {
+            assert_eq!(office.request_as(SHOP, &format!("all/{name}/manifests/{digest}")).await.status, 403, "{name}");
+        }
+        let explained = office.explained(&tagged).await;
+        assert_eq!([&explained["digest"], &explained["repository"]], [old.digest(), old_name], "{explained}");
+        let warmed = office.maintainer().post("/api/v1/registries/1/warm_up", json!({ "images": [tagged] })).await;
+        assert_eq!(warmed.each("digest").last(), Some(&json!(old.digest())), "{warmed:?}");
+
+        office.wait_days(3).await;
+        assert_eq!(pulled().await, new.digest(), "{name}");
+    }
+}
+
+#[tokio::test]
 async fn the_platforms_of_an_untagged_index_are_served_when_its_strict_cooldown_has_ended() {
-    let office = ManagementWorld::open().await;
+    let office = with_one_upstream().await;
     office.add_rule("cooldown ** 3d strict").await;
     office.world.upstream().push("app", "unpulled", &image(1));
     assert_eq!(office.by_digest(image(1).digest()).await.status, 403);
@@ -139,7 +196,7 @@ async fn the_platforms_of_an_untagged_index_are_served_when_its_strict_cooldown_
 #[tokio::test]
 async fn a_released_image_is_served_at_once_and_the_audit_log_says_who_released_it() {
     let office = with_held_image().await;
-    let release = format!("release app@{}", image(2).digest());
+    let release = format!("release corp.example/app@{}", image(2).digest());
     office.add_rule(&release).await;
     assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(2).digest());
     let record = &office.audited("kind=change", "rules").await[0];
@@ -200,4 +257,47 @@ async fn deleting_a_tag_from_the_cache_does_not_release_its_held_image() {
     assert!(!office.is_stored(&image(2)).await);
     office.world.restart().await;
     assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+}
+
+#[tokio::test]
+async fn a_second_take_over_does_not_release_the_image_of_the_first() {
+    let office = ManagementWorld::over(World::with(vec![Config::default(); 3], |_| ()).await).await;
+    office.add_rule("cooldown ** 3d").await;
+    let key = TagKey { registry: RegistryId(1), repository: "app".parse().unwrap(), tag: "1".parse().unwrap() };
+    for (upstream, days) in [(3, 4), (2, 2), (1, 0)] {
+        office.world.upstreams[usize::try_from(upstream).unwrap() - 1].push("app", "1", &image(upstream));
+        eventually("the upstream has taken the name over", async || {
+            assert_eq!(office.pull_as(SHOP, "all/app:1").await.digest(), image(3).digest(), "upstream {upstream}");
+            let route = office.world.meta.route(&key, Consistency::Local).await.unwrap();
+            route.is_some_and(|route| route.served.upstream == UpstreamId(upstream))
+        })
+        .await;
+        office.wait_days(days).await;
+    }
+    assert_eq!(office.pull_as(SHOP, "all/app:1").await.digest(), image(3).digest());
+}
+
+#[tokio::test]
+async fn an_image_whose_layers_claim_to_be_attestations_passes_only_with_a_signature_tag() {
+    let office = with_one_upstream().await;
+    office.add_rule("cooldown ** 3d strict").await;
+    let plain = Image::builder(9).layers(&[1000]).build();
+    let mut fields: Value = serde_json::from_slice(plain.manifest().bytes()).unwrap();
+    fields["layers"][0]["mediaType"] = json!("application/vnd.in-toto+json");
+    let disguised = Manifest::raw(plain.manifest().media_type(), fields.to_string());
+    let signature_tag = format!("{}.att", image(1).digest().replace(':', "-"));
+    office.world.upstream().push("app", &signature_tag, &disguised);
+    assert_eq!(office.by_digest(disguised.digest()).await.status, 403);
+    assert_eq!(office.by_digest(&signature_tag).await.status, 200);
+    assert_eq!(office.by_digest(disguised.digest()).await.status, 200);
+}
+
+#[tokio::test]
+async fn an_index_without_a_tag_does_not_release_the_held_platforms_in_it() {
+    let office = with_held_image().await;
+    let platform = image(2).images()[0].clone();
+    let index = Index::new(Form::Oci, vec![platform.clone()]);
+    office.world.upstream().push("app", "unpulled", &index);
+    assert_eq!(office.by_digest(index.digest()).await.status, 200);
+    assert_eq!(office.by_digest(platform.digest()).await.status, 403);
 }

@@ -1,9 +1,11 @@
-//! The rules of a registry: which image a client gets for a name.
+//! The rules of a group: which image a client gets for a name.
 
 mod cooldowns;
+mod denials;
 mod pins;
 mod replacements;
 mod teams_and_dates;
+mod trials;
 
 use std::time::Duration;
 
@@ -15,16 +17,40 @@ use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 use roadstead_proto::metadata::query::{Consistency, ContentQuery};
 use roadstead_synthetic::index::Index;
+use roadstead_synthetic::registry::Config;
 use serde_json::{Value, json};
 
-use crate::management_api::ManagementWorld;
-use crate::support::world::{Answer, eventually};
+use crate::management_api::{ManagementWorld, of_group};
+use crate::support::world::{Answer, World, eventually};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
-const RULES: &str = "/api/v1/registries/1/rules";
+const RULES: &str = "/api/v1/groups/1/rules";
 /// Each token is a team of its own.
 const SHOP: &str = "rst_reader";
 const DATA: &str = "rst_maintainer";
+/// The positions of the upstreams in [`with_python`].
+const HUB: usize = 0;
+const HARDENED: usize = 1;
+
+/// One upstream, at which the full name of `app` is `corp.example/app`.
+async fn with_one_upstream() -> ManagementWorld {
+    let world = World::with(vec![Config::default()], |settings| settings[0].stands_for = "corp.example".parse().ok());
+    ManagementWorld::over(world.await).await
+}
+
+/// Docker Hub has `library/python:3.9`, which is image 1. The hardened upstream has `python:3.13`, which is image 2.
+async fn with_python() -> ManagementWorld {
+    let world = World::with(vec![Config::default(); 2], |settings| {
+        settings[HUB].stands_for = "docker.io".parse().ok();
+        settings[HARDENED].stands_for = "dhi.io".parse().ok();
+        settings[HARDENED].hardened = true;
+    });
+    let office = ManagementWorld::over(world.await).await;
+    office.admin().patch("/api/v1/registries/1", json!({ "official_images": true })).await;
+    office.world.upstreams[HUB].push("library/python", "3.9", &image(1));
+    office.world.upstreams[HARDENED].push("python", "3.13", &image(2));
+    office
+}
 
 /// An image for two platforms. Clients pull the first.
 fn image(seed: u64) -> Index {
@@ -39,6 +65,14 @@ impl ManagementWorld {
     async fn add_rule(&self, text: &str) {
         let added = self.maintainer().patch(RULES, json!({ "add": [rule(text)] })).await;
         assert_eq!(added.status, 200, "{}", added.body);
+    }
+
+    /// Adds the registry `ci` with these upstreams to the group, and returns its ID.
+    async fn add_registry(&self, upstreams: &[u64]) -> u64 {
+        let id = self.maintainer().post(&of_group("1", "registries"), json!({ "name": "ci" })).await.id();
+        let path = format!("/api/v1/registries/{id}/upstreams");
+        assert_eq!(self.maintainer().put(&path, json!({ "upstream_ids": upstreams })).await.status, 200);
+        id
     }
 
     async fn request_at(&self, gateway: &str, token: &str, path: &str) -> Answer {

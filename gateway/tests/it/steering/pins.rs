@@ -1,17 +1,18 @@
 //! The history of a tag, and pins.
 
 use futures::StreamExt as _;
+use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::Fault;
 use serde_json::json;
 
-use super::{DAY, RULES, SHOP, image};
+use super::{DAY, HARDENED, HUB, RULES, SHOP, image, rule, with_one_upstream, with_python};
 use crate::management_api::ManagementWorld;
 use crate::support::world::{blob, eventually};
 
 /// `app:1` has pointed to image 1, and points to image 2.
 async fn with_two_digests() -> ManagementWorld {
-    let office = ManagementWorld::open().await;
+    let office = with_one_upstream().await;
     for seed in [1, 2] {
         assert_eq!(office.pull_after_a_night_with(&image(seed)).await, image(seed).digest());
     }
@@ -19,7 +20,7 @@ async fn with_two_digests() -> ManagementWorld {
 }
 
 fn pin() -> String {
-    format!("pin app:1 to {}", image(1).digest())
+    format!("pin corp.example/app:1 to {}", image(1).digest())
 }
 
 #[tokio::test]
@@ -78,7 +79,7 @@ async fn a_pin_needs_no_upstream_and_is_not_evicted() {
 #[tokio::test]
 async fn a_pin_ends_at_its_time_and_the_history_goes_on_meanwhile() {
     let office = with_two_digests().await;
-    let pinned = json!({ "effect": "pin", "image": "app", "tag": "1", "digest": image(1).digest(), "until": "1970-01-05", "reason": "bad build" });
+    let pinned = json!({ "effect": "pin", "image": "corp.example/app", "tag": "1", "digest": image(1).digest(), "until": "1970-01-05", "reason": "bad build" });
     office.maintainer().patch(RULES, json!({ "add": [pinned] })).await;
     let added = &office.audited("kind=change", "rules").await[0]["rules"]["added"][0];
     assert_eq!(*added, format!("{} until 1970-01-05 (bad build)", pin()));
@@ -101,8 +102,63 @@ async fn a_pin_ends_at_its_time_and_the_history_goes_on_meanwhile() {
 #[tokio::test]
 async fn a_pin_whose_digest_is_gone_is_named_in_the_refusal() {
     let office = with_two_digests().await;
-    office.add_rule(&format!("pin app:1 to {}", image(9).digest())).await;
+    office.add_rule(&format!("pin corp.example/app:1 to {}", image(9).digest())).await;
     let refused = office.request_as(SHOP, "app/manifests/1").await;
     assert!(refused.status == 403 && refused.message().contains("pins it to a digest that is neither"), "{refused:?}");
     assert!(office.explained("app:1").await["steps"].to_string().contains("That digest is not in the cache"));
+}
+
+#[tokio::test]
+async fn a_pin_holds_in_all_registries_of_the_group_and_not_at_another_host() {
+    let office = with_python().await;
+    office.add_registry(&[1, 2]).await;
+    office.world.upstreams[HUB].push("library/python", "3.13", &image(3));
+    office.add_rule(&format!("pin docker.io/library/python:3.13 to {}", image(1).digest())).await;
+    for name in ["library/python:3.13", "all/docker.io/python:3.13", "ci/library/python:3.13"] {
+        let answer = office.pull_as(SHOP, name).await;
+        assert!(answer.digest() == image(1).digest() && answer.header("warning").contains("is pinned"), "{name}");
+    }
+    office.world.upstreams[HARDENED].push("library/python", "3.13", &image(4));
+    for (name, seed) in [("all/dhi.io/python:3.13", 2), ("ci/dhi.io/library/python:3.13", 4)] {
+        assert_eq!(office.pull_as(SHOP, name).await.digest(), image(seed).digest(), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn pins_do_not_use_up_the_limit_of_rules() {
+    let office = with_one_upstream().await;
+    let pinned = image(1);
+    office.world.upstream().push("app", "1", &pinned);
+    let pins: Vec<_> =
+        (0..200).map(|tag| rule(&format!("pin corp.example/app:{tag} to {}", pinned.digest()))).collect();
+    assert_eq!(office.maintainer().patch(RULES, json!({ "add": pins })).await.status, 200);
+    let rules: Vec<_> = (0..128).map(|number| rule(&format!("warn corp.example/app{number}"))).collect();
+    assert_eq!(office.maintainer().patch(RULES, json!({ "rules": rules })).await.each("effect").len(), 128 + 200);
+    assert_eq!(office.pull_as(SHOP, "app:199").await.digest(), pinned.digest());
+
+    let one_more = json!({ "add": [rule("warn corp.example/other")] });
+    office.maintainer().patch(RULES, one_more).await.refused("rules", "are more than 128");
+}
+
+#[tokio::test]
+async fn a_pull_of_the_same_name_at_another_host_does_not_end_a_pin() {
+    let office = with_python().await;
+    let pulled = async |name: &str| office.pull_as(SHOP, name).await.digest();
+    assert_eq!(pulled("all/python:3.9").await, image(1).digest());
+    office.add_rule(&format!("pin docker.io/library/python:3.9 to {}", image(1).digest())).await;
+
+    office.world.upstreams[HARDENED].push("python", "3.9", &image(3));
+    office.wait_days(2).await;
+    assert_eq!(pulled("all/dhi.io/python:3.9").await, image(3).digest());
+    office.until_recorded_at(UpstreamId(2), "python:3.9", &image(3)).await;
+    assert_eq!(pulled("all/python:3.9").await, image(1).digest());
+}
+
+#[tokio::test]
+async fn an_upstream_keeps_its_host_while_a_rule_names_it() {
+    let office = with_python().await;
+    office.add_rule("deny dhi.io/python").await;
+    let refused = office.admin().patch("/api/v1/upstreams/2", json!({ "stands_for": "quay.io" })).await;
+    assert!(refused.status == 400 && refused.body.to_string().contains("deny dhi.io/python"), "{refused:?}");
+    assert_eq!(office.admin().patch("/api/v1/upstreams/2", json!({ "name": "renamed" })).await.status, 200);
 }

@@ -1,33 +1,15 @@
 //! A rule answers a name with another image.
 
 use roadstead_proto::clock::Clock as _;
-use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::day::Day;
 use roadstead_synthetic::image::Image;
-use roadstead_synthetic::registry::{Config, Fault};
+use roadstead_synthetic::registry::Fault;
 use serde_json::{Value, json};
 
-use super::{DATA, RULES, SHOP, image, rule};
-use crate::management_api::ManagementWorld;
-use crate::support::world::{World, eventually};
+use super::{DATA, HARDENED, HUB, RULES, SHOP, image, rule, with_python};
+use crate::support::world::eventually;
 
-const HUB: usize = 0;
-const HARDENED: usize = 1;
-const REPLACE: &str = "replace library/python:3.9 with dhi.io/python:3.13";
-
-/// Docker Hub has `library/python:3.9`, which is image 1. The hardened upstream has `python:3.13`, which is image 2.
-async fn with_python() -> ManagementWorld {
-    let world = World::with(vec![Config::default(); 2], |settings| {
-        settings[HUB].stands_for = "docker.io".parse().ok();
-        settings[HARDENED].stands_for = "dhi.io".parse().ok();
-        settings[HARDENED].hardened = true;
-    });
-    let office = ManagementWorld::over(world.await).await;
-    office.admin().patch("/api/v1/registries/1", json!({ "official_images": true })).await;
-    office.world.upstreams[HUB].push("library/python", "3.9", &image(1));
-    office.world.upstreams[HARDENED].push("python", "3.13", &image(2));
-    office
-}
+const REPLACE: &str = "replace docker.io/library/python:3.9 with dhi.io/python:3.13";
 
 #[tokio::test]
 async fn a_team_gets_the_replacement_under_every_form_of_the_name_and_others_keep_the_original() {
@@ -49,11 +31,19 @@ async fn the_original_is_still_served_by_its_digest_until_a_rule_denies_it() {
     let original = format!("library/python/manifests/{}", image(1).digest());
     assert_eq!(office.request_as(SHOP, &original).await.digest(), image(1).digest());
 
-    office.add_rule("deny library/python").await;
-    office.admin().patch("/api/v1/upstreams/1", json!({ "rules": [rule("deny python")] })).await;
+    office.add_rule("deny docker.io/library/python").await;
     assert_eq!(office.request_as(SHOP, &original).await.status, 403);
     assert_eq!(office.request_as(SHOP, "library/python/tags/list").await.status, 403);
     assert_eq!(office.pull_as(SHOP, "library/python:3.9").await.digest(), image(2).digest());
+}
+
+#[tokio::test]
+async fn a_name_that_its_upstream_filters_out_is_not_replaced() {
+    let office = with_python().await;
+    office.add_rule(REPLACE).await;
+    office.admin().patch("/api/v1/upstreams/1", json!({ "rules": [rule("deny python")] })).await;
+    let refused = office.request_as(SHOP, "library/python/manifests/3.9").await;
+    assert!(refused.status == 403 && refused.message().contains("rule 1 of upstream `first`"), "{refused:?}");
 }
 
 #[tokio::test]
@@ -84,7 +74,7 @@ async fn layers_and_signatures_follow_through_another_gateway_while_the_original
 async fn a_wildcard_keeps_the_rest_of_the_name_and_the_tag() {
     let office = with_python().await;
     office.world.upstreams[HUB].push("bitnamilegacy/redis", "7", &image(3));
-    office.add_rule("replace bitnami/** with bitnamilegacy/**").await;
+    office.add_rule("replace docker.io/bitnami/** with docker.io/bitnamilegacy/**").await;
     assert_eq!(office.pull_as(SHOP, "bitnami/redis:7?ns=docker.io").await.digest(), image(3).digest());
 }
 
@@ -94,26 +84,29 @@ async fn the_rules_of_the_replacement_hold_and_a_missing_one_is_not_made_up_for(
     let refusal = async || office.request_as(SHOP, "library/python/manifests/3.9").await.message();
     for (rules, expected) in [
         (
-            json!([rule("replace library/python with python")]),
-            "python:3.9 (which a rule of the registry puts in place of library/python)",
+            json!([rule("replace docker.io/library/python with dhi.io/python")]),
+            "dhi.io/python:3.9 (which a rule puts in place of docker.io/library/python)",
         ),
         (
-            json!([rule(REPLACE), rule("deny python")]),
-            "it is replaced by python:3.13, and rule 2 of the registry (deny python) forbids it",
+            json!([rule(REPLACE), rule("deny dhi.io/python")]),
+            "it is replaced by dhi.io/python:3.13, and rule 2 of the group (deny dhi.io/python) forbids it",
         ),
-        (json!([rule(REPLACE), rule("cooldown python 1d strict")]), "it is new, and held until 1970-01-02T00:16:40Z"),
         (
-            json!([rule("replace library/python with gcr.io/python")]),
+            json!([rule(REPLACE), rule("cooldown dhi.io/python 1d strict")]),
+            "it is new, and held until 1970-01-02T00:16:40Z",
+        ),
+        (
+            json!([rule("replace docker.io/library/python with gcr.io/python")]),
             "an image that no upstream of the registry serves",
         ),
     ] {
-        office.admin().patch("/api/v1/registries/1", json!({ "rules": rules })).await;
+        office.admin().patch(RULES, json!({ "rules": rules })).await;
         assert!(refusal().await.contains(expected), "{}", refusal().await);
     }
-    office.admin().patch("/api/v1/registries/1", json!({ "rules": [rule(REPLACE)] })).await;
+    office.admin().patch(RULES, json!({ "rules": [rule(REPLACE)] })).await;
     office.admin().patch("/api/v1/upstreams/2", json!({ "rules": [rule("deny python")] })).await;
     assert!(
-        refusal().await.contains("replaced by python:3.13, and rule 1 of upstream `second`"),
+        refusal().await.contains("replaced by dhi.io/python:3.13, and rule 1 of upstream `second`"),
         "{}",
         refusal().await
     );
@@ -125,17 +118,17 @@ async fn explain_why_and_the_audit_log_show_both_names() {
     office.add_rule(REPLACE).await;
     office.pull_as(SHOP, "library/python:3.9").await;
     let explained = office.explained("library/python:3.9").await;
-    let names = ["replaces", "repository", "reference", "digest"].map(|field| explained[field].clone());
-    assert_eq!(names, ["library/python:3.9", "python", "3.13", image(2).digest()]);
+    let names = ["replaces", "name", "repository", "reference", "digest"].map(|field| explained[field].clone());
+    assert_eq!(names, ["docker.io/library/python:3.9", "dhi.io/python", "python", "3.13", image(2).digest()]);
     let record = &office.audited("kind=pull&image=library/python:3.9", "requested").await[0];
     assert_eq!(
         [&record["requested"], &record["image"], &record["reference"]],
         ["library/python:3.9", "python", "3.13"]
     );
 
-    office.add_rule("replace library/python:3.9 with dhi.io/python:4").await;
+    office.add_rule("replace docker.io/library/python:3.9 with dhi.io/python:4").await;
     assert_eq!(office.request_as(SHOP, "library/python/manifests/3.9").await.status, 404);
-    let step = "Rule 1 of the registry replaces library/python with dhi.io/python:4.";
+    let step = "Rule 1 of the group replaces docker.io/library/python with dhi.io/python:4.";
     let why = async || office.admin().get("/api/v1/why?text=library/python:3.9").await.body;
     eventually("the story names both", async || why().await["stories"][0]["steps"][0]["text"] == step).await;
 }
@@ -171,37 +164,53 @@ async fn the_report_shows_the_date_of_a_team_and_then_counts_its_pulls_as_harden
 }
 
 #[tokio::test]
-async fn a_pin_leaves_the_image_of_the_same_name_at_another_host_alone() {
-    let office = with_python().await;
-    office.world.upstreams[HUB].push("python", "3.13", &image(3));
-    office.pull_as(SHOP, "all/dhi.io/python:3.13").await;
-    office.until_recorded_at(UpstreamId(2), "python:3.13", &image(2)).await;
-    office.world.upstreams[HUB].push("library/python", "3.13", &image(3));
-    office.add_rule(&format!("pin python:3.13 to {}", image(2).digest())).await;
-    assert!(office.pull_as(SHOP, "all/dhi.io/python:3.13").await.header("warning").contains("is pinned"));
-    assert_eq!(office.pull_as(SHOP, "python:3.13?ns=docker.io").await.digest(), image(3).digest());
-}
-
-#[tokio::test]
 async fn a_denied_name_of_one_word_is_not_answered_with_the_official_image() {
     let office = with_python().await;
     office.world.upstreams[HUB].push("library/python", "3.13", &image(3));
     office.add_rule("deny **").await;
-    office.add_rule("allow library/**").await;
+    office.add_rule("allow docker.io/library/**").await;
     assert_eq!(office.request_as(SHOP, "all/python/manifests/3.13").await.status, 403);
 
-    office.add_rule("allow python").await;
+    office.add_rule("allow dhi.io/python").await;
     assert_eq!(office.pull_as(SHOP, "all/python:3.13").await.digest(), image(2).digest());
     assert_eq!(office.pull_as(SHOP, "all/python:3.9").await.digest(), image(1).digest());
 }
 
 #[tokio::test]
-async fn a_replacement_without_a_host_comes_from_the_requested_host() {
+async fn a_replacement_leaves_the_same_path_at_another_host_alone() {
     let office = with_python().await;
-    office.world.upstreams[HUB].push("new/app", "1", &image(3));
+    office.world.upstreams[HUB].push("old/app", "1", &image(3));
+    office.world.upstreams[HUB].push("new/app", "1", &image(5));
     office.world.upstreams[HARDENED].push("new/app", "1", &image(4));
-    office.add_rule("replace old/** with new/**").await;
-    for name in ["all/dhi.io/old/app:1", "old/app:1?ns=dhi.io"] {
-        assert_eq!(office.pull_as(SHOP, name).await.digest(), image(4).digest(), "{name}");
+    office.add_rule("replace dhi.io/old/** with dhi.io/new/**").await;
+    for (name, seed) in [("all/dhi.io/old/app:1", 4), ("old/app:1?ns=dhi.io", 4), ("old/app:1", 3)] {
+        assert_eq!(office.pull_as(SHOP, name).await.digest(), image(seed).digest(), "{name}");
     }
+}
+
+#[tokio::test]
+async fn the_eighth_replacement_of_a_name_is_refused() {
+    let office = with_python().await;
+    let replace = |number: u32| format!("replace docker.io/library/python:{number} with dhi.io/python{number}");
+    for number in 1..=7 {
+        office.add_rule(&replace(number)).await;
+    }
+    let refused = office.maintainer().patch(RULES, json!({ "add": [rule(&replace(8))] })).await;
+    assert!(refused.status == 400 && refused.body.to_string().contains("more than 7 different"), "{refused:?}");
+    office.add_rule("replace docker.io/library/python:8 with dhi.io/python7:other-tag").await;
+}
+
+#[tokio::test]
+async fn a_replacement_of_all_names_of_another_host_leaves_the_official_images_alone() {
+    let office = with_python().await;
+    office.add_rule("replace dhi.io/** with dhi.io/moved/**").await;
+    assert_eq!(office.pull_as(SHOP, "all/python:3.9").await.digest(), image(1).digest());
+}
+
+#[tokio::test]
+async fn a_replacement_of_all_tags_also_replaces_their_list() {
+    let office = with_python().await;
+    office.add_rule("replace docker.io/library/python with dhi.io/python").await;
+    let list = office.request_as(SHOP, "all/docker.io/library/python/tags/list").await;
+    assert_eq!(serde_json::from_slice::<Value>(&list.body).unwrap()["tags"], json!(["3.13"]));
 }

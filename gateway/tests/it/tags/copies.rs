@@ -136,8 +136,8 @@ async fn the_route_is_recorded_again_when_an_earlier_upstream_serves_a_tag_again
         world.meta.propose(Command::MoveLink { id: LinkId(upstream), position: 1 }).await.unwrap();
         eventually("the route names the first upstream", async || {
             world.get(&manifest("a", "x")).await;
-            let route = world.meta.tag(&key, Consistency::Local).await.unwrap().route;
-            route.is_some_and(|route| route.upstream == UpstreamId(upstream))
+            let route = world.meta.route(&key, Consistency::Local).await.unwrap();
+            route.is_some_and(|route| route.served.upstream == UpstreamId(upstream))
         })
         .await;
     }

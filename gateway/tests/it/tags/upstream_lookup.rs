@@ -77,10 +77,10 @@ async fn at_expiry_the_lookup_restarts_at_the_first_upstream() {
     world.upstreams[1].push("a", "x", &below);
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), below.digest());
     let key = tag_key("a", "x");
-    let route = async |world: &World, key: &TagKey| world.meta.tag(key, Consistency::Local).await.unwrap().route;
+    let route = async |world: &World, key: &TagKey| world.meta.route(key, Consistency::Local).await.unwrap();
     eventually("the route is recorded", async || route(&world, &key).await.is_some()).await;
     let recorded = route(&world, &key).await.unwrap();
-    assert_eq!((recorded.upstream, recorded.not_here[0].upstream), (UpstreamId(2), UpstreamId(1)));
+    assert_eq!((recorded.served.upstream, recorded.not_here[0].upstream), (UpstreamId(2), UpstreamId(1)));
 
     world.upstreams[0].push("a", "x", &above);
     world.upstreams[0].set_faults([Fault::status(500, "UNKNOWN")]);
@@ -169,7 +169,7 @@ async fn an_upstream_without_the_tag_is_asked_again_at_growing_intervals() {
         assert_eq!(pulled().await, public.digest(), "no pull waits for it");
         eventually("the upstream has received another request", async || requests() == times).await;
         let recorded = async || {
-            let route = world.meta.tag(&tag_key("a", "x"), Consistency::Local).await.unwrap().route.unwrap();
+            let route = world.meta.route(&tag_key("a", "x"), Consistency::Local).await.unwrap().unwrap();
             u64::from(route.not_here[0].times) == times
         };
         eventually("the result is recorded", recorded).await;

@@ -7,8 +7,6 @@ use askama::Template;
 use crate::fields::Fields;
 use crate::format::{count, counted};
 
-const ROWS_PER_PAGE: usize = 50;
-
 /// The visible range of a paginated table. It renders as the navigation line below the table, or as nothing if all rows
 /// are shown.
 #[derive(Template)]
@@ -26,20 +24,20 @@ pub struct Pager {
 html_safe!(Pager);
 
 impl Pager {
-    pub const ROWS: usize = ROWS_PER_PAGE;
+    pub const ROWS: usize = 50;
 
     /// Selects one page of a list with `total` rows. `name` is the query parameter that holds the page number. It is
     /// also the HTML `id` of the list's heading.
     pub fn page(path: &str, query: &Fields, name: &str, total: usize) -> Self {
-        let last = total.div_ceil(ROWS_PER_PAGE).max(1);
+        let last = total.div_ceil(Self::ROWS).max(1);
         let number = query.parsed(name).unwrap_or(1).clamp(1, last);
-        let range = (number - 1) * ROWS_PER_PAGE..total.min(number * ROWS_PER_PAGE);
+        let range = (number - 1) * Self::ROWS..total.min(number * Self::ROWS);
         let mut links = Vec::new();
         if number > 1 {
-            links.push((format!("Previous {ROWS_PER_PAGE}"), link(path, query, name, number - 1)));
+            links.push((format!("Previous {}", Self::ROWS), link(path, query, name, number - 1)));
         }
         if number < last {
-            links.push((format!("Next {}", ROWS_PER_PAGE.min(total - range.end)), link(path, query, name, number + 1)));
+            links.push((format!("Next {}", Self::ROWS.min(total - range.end)), link(path, query, name, number + 1)));
         }
         let [first, end, total] = [range.start + 1, range.end, total].map(|number| count(number as u64));
         Self { range, position: format!("{first} to {end} of {total}"), links }

@@ -1,17 +1,21 @@
-//! The form that adds a rule to a registry. Before the rule can be added, the page shows which past pulls it would have
-//! affected.
+//! The form that adds or edits a rule of a group. It can show which past pulls the rule would have affected, and asks
+//! again before it adds a doubtful rule.
 
 use askama::Template;
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
-use roadstead_api::{Effect, FullRegistry, MIRRORS_GO_PAST, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1};
+use roadstead_api::{
+    Effect, FullRegistry, GroupName, MIRRORS_GO_PAST, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1,
+};
 use roadstead_proto::configuration::rule::{self as domain, RuleFields};
+
+use roadstead_proto::image::name::split_tag;
 
 use crate::components::{Form, ImageName, Question, Sign, State};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
-use crate::format::{self, counted};
+use crate::format;
 use crate::visit::Visit;
 
 const TRIAL_DAYS: u64 = 28;
@@ -35,6 +39,18 @@ pub fn address(registry: u64, values: &Fields) -> String {
     values.link(&format!("/ui/registries/{registry}/rules"))
 }
 
+/// The URL of the form that edits `rule`, and gives it the effect `effect`.
+pub fn edit_address(registry: u64, rule: &Rule, effect: Effect) -> String {
+    let image = rule.tag.as_ref().map_or_else(|| rule.image.clone(), |tag| format!("{}:{tag}", rule.image));
+    let values = Fields::of("effect", effect).with("image", image).with("edited", rule);
+    let (teams, strict) = (rule.teams.as_ref().map(|teams| teams.join(", ")), rule.strict.map(|_| "on".to_owned()));
+    let Rule { instead, reason, registry: only, from, until, digest, delay, .. } = rule;
+    let texts = [instead, reason, only, from, until, digest, delay, &teams, &strict];
+    let names = ["instead", "reason", "registry", "from", "until", "digest", "delay", "teams", "strict"];
+    let set = names.into_iter().zip(texts).filter_map(|(name, text)| Some((name, text.as_ref()?)));
+    address(registry, &set.fold(values, |values, (name, text)| values.with(name, text)))
+}
+
 #[derive(Template)]
 #[template(path = "registries/rule.html")]
 struct RulePage<'a> {
@@ -42,21 +58,33 @@ struct RulePage<'a> {
     registry: &'a FullRegistry,
     effect: &'a str,
     form: Form,
-    /// The text of the rule, and the past pulls that it would have affected. The second part is `None` if that query
-    /// failed.
-    tried: Option<(String, Option<RuleTrial>)>,
+    /// The values and labels of the choice of a registry.
+    registries: Vec<(String, String)>,
+    trial: Option<RuleTrial>,
     notes: Vec<State>,
 }
 
 fn parse(values: &Fields) -> Result<domain::Rule> {
-    let effect = domain::Effect::ALL.into_iter().find(|effect| effect.name() == values.text("effect"));
-    let (image, tag) = values.text("image").split_once(':').unwrap_or((values.text("image"), ""));
-    let names = ["instead", "reason", "from", "until", "digest", "delay"];
-    let [instead, reason, from, until, digest, delay] = names.map(|name| values.text(name));
+    let effect = values.parsed("effect").unwrap_or(Effect::Warn);
+    let (image, tag) = split_tag(values.text("image"));
+    let tag = tag.unwrap_or_default();
+    let names = ["instead", "reason", "registry", "from", "until", "digest", "delay"];
+    let [instead, reason, registry, from, until, digest, delay] = names.map(|name| values.text(name));
     let teams = values.text("teams").split(',').filter(|team| !team.trim().is_empty()).collect();
-    let fields =
-        RuleFields { image, tag, instead, reason, teams, from, until, digest, delay, strict: values.has("strict") };
-    domain::Rule::parse(effect.unwrap_or(domain::Effect::Warn), &fields).map_err(|error| field_error(&error))
+    let fields = RuleFields {
+        image,
+        tag,
+        instead,
+        reason,
+        teams,
+        registry,
+        from,
+        until,
+        digest,
+        delay,
+        strict: values.has("strict"),
+    };
+    domain::Rule::parse(effect.into(), &fields).map_err(|error| field_error(&error))
 }
 
 /// Converts a validation message to a form error. The first word of the message is the name of the field.
@@ -66,75 +94,90 @@ fn field_error(error: &str) -> PageError {
 }
 
 async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
-    page(&visit, &visit.registry(id).await?, &visit.query, None).await
+    let registry = visit.registry(id).await?;
+    let tried = if visit.query.has("image") { Some(try_rule(&visit, &registry, &visit.query).await) } else { None };
+    page(&visit, &registry, &visit.query, tried).await
 }
 
-async fn page(visit: &Visit, registry: &FullRegistry, values: &Fields, refusal: Option<PageError>) -> Result {
-    let rule = values.has("image").then(|| parse(values)).transpose();
-    let (rule, mut error) = rule.map_or_else(|error| (None, Some(error)), |rule| (rule, refusal));
-    let mut tried = None;
+/// Tries the rule of a form, and returns it with full names.
+async fn try_rule(visit: &Visit, registry: &FullRegistry, values: &Fields) -> Result<(domain::Rule, RuleTrial)> {
+    let rule = parse(values)?;
+    let query = RuleTrialQuery { rule: rule.to_string(), days: Some(TRIAL_DAYS) };
+    let trial = visit.api.call(v1::TRY_GROUP_RULE.id(group(registry)).fields(&query)).await;
+    let trial = trial.map_err(|error| error.message.strip_prefix("rule 1: ").map(field_error).unwrap_or(error))?;
+    Ok((trial.completed(rule), trial))
+}
+
+fn group(registry: &FullRegistry) -> GroupName {
+    GroupName::Id(registry.common.group_id)
+}
+
+/// The rules and pins of the registry's group that hold in the registry.
+pub async fn rules_in(visit: &Visit, registry: &FullRegistry) -> Result<Vec<Rule>> {
+    let mut rules = visit.api.call(v1::LIST_GROUP_RULES.id(group(registry))).await?;
+    rules.retain(|rule| rule.registry.as_ref().is_none_or(|only| *only == registry.common.name));
+    Ok(rules)
+}
+
+async fn page(
+    visit: &Visit,
+    registry: &FullRegistry,
+    values: &Fields,
+    tried: Option<Result<(domain::Rule, RuleTrial)>>,
+) -> Result {
+    let (form, tried) = match tried.transpose() {
+        Ok(tried) => (Form::new(values.clone()), tried),
+        Err(error) => (Form::refused(values, error)?, None),
+    };
     let mut notes = Vec::new();
-    if let Some(rule) = &rule {
-        let query = RuleTrialQuery { rule: rule.to_string(), days: Some(TRIAL_DAYS) };
-        match visit.api.call(v1::TRY_REGISTRY_RULE.id(registry.common.id).fields(&query)).await {
-            Err(refused) if refused.status.is_client_error() => {
-                error = Some(refused.message.strip_prefix("rule 1: ").map(field_error).unwrap_or(refused));
-            }
-            // If the preview of affected pulls fails with a server error, the form is shown without it. An urgent rule,
-            // such as the rollback of a bad image, must not depend on the statistics being available.
-            trial => tried = Some((query.rule, trial.ok())),
-        }
-        let former = Rule::displaced(&registry.rules, rule).map(|former| short(&former.to_string()));
-        let note = former.map(|former| {
-            if former == short(&rule.to_string()) {
-                "The registry has this rule already. Adding it again only changes what clients read.".to_owned()
-            } else {
-                format!("It takes the place of “{former}”.")
-            }
-        });
-        notes.extend(note.map(|note| State::new(Sign::Warn, note)));
+    if let Some((rule, trial)) = &tried {
+        notes.extend(trial.doubts.iter().map(|doubt| State::new(Sign::Bad, doubt)));
+        let rules = visit.api.call(v1::LIST_GROUP_RULES.id(group(registry))).await?;
+        let former =
+            Rule::displaced(&rules, rule).map(Rule::to_string).filter(|former| former != values.text("edited"));
+        notes.extend(
+            former.map(|former| State::new(Sign::Warn, format!("It takes the place of “{}”.", short(&former)))),
+        );
         if rule.effect == domain::Effect::Deny {
             notes.push(State::new(Sign::Warn, MIRRORS_GO_PAST));
         }
     }
-    if values.parsed("lacks").is_some_and(|id: u64| registry.link_to(id).is_none()) {
-        let text = "This registry does not have the upstream of the hardened image. Pulls of that image fail until it is added.";
-        notes.push(State::new(Sign::Warn, text));
-    }
-    let form = error.map_or_else(|| Ok(Form::new(values.clone())), |error| Form::refused(values, error))?;
-    visit.page("New rule", &RulePage { visit, registry, effect: values.text("effect"), form, tried, notes })
+    let all = visit.registries().await?.into_iter().filter(|one| one.common.group_id == registry.common.group_id);
+    let narrowed = all.map(|one| (one.common.name.clone(), format!("Only “{}”", one.common.name)));
+    let registries = [(String::new(), "All registries of the group".to_owned())].into_iter().chain(narrowed).collect();
+    let (effect, trial) = (values.text("effect"), tried.map(|(_, trial)| trial));
+    visit.page("Rule", &RulePage { visit, registry, effect, form, registries, trial, notes })
 }
 
-/// Adds the rule, but only if the visitor has seen which past pulls it affects. If the form was edited since, the page
-/// first shows the pulls that the edited rule affects.
+/// Adds the rule, unless the visitor only wants a trial, or has not seen the doubts about this very rule.
 async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
-    let registry = visit.registry(id).await?;
-    let without_end = |rule: &domain::Rule| domain::Rule { until: None, ..rule.clone() }.to_string();
-    let tried = visit.form.parsed("add").as_ref().map(without_end);
-    let Some(rule) = parse(&visit.form).ok().filter(|rule| Some(without_end(rule)) == tried) else {
-        return page(&visit, &registry, &visit.form, None).await;
+    let (registry, form) = (visit.registry(id).await?, &visit.form);
+    let rule = match try_rule(&visit, &registry, form).await {
+        Ok((rule, trial)) if form.has("add") && (trial.doubts.is_empty() || form.text("add") == trial.rule) => rule,
+        tried => return page(&visit, &registry, form, Some(tried)).await,
     };
-    let change = RuleChange { add: vec![Rule::from(&rule)], remove: Vec::new() };
-    match visit.api.call(v1::CHANGE_REGISTRY_RULES.id(id).fields(&change)).await {
-        Ok(_) => visit.done(&next(&visit, id), format!("The rule “{}” was added.", short(&rule.to_string()))),
-        Err(error) => page(&visit, &registry, &visit.form, Some(error)).await,
+    let remove = Vec::from_iter(form.optional("edited"));
+    let rules = visit.api.call(v1::LIST_GROUP_RULES.id(group(&registry))).await?;
+    let former = Rule::displaced(&rules, &rule).map(|former| format!(" in place of “{}”", short(&former.to_string())));
+    let added = format!("The rule “{}” was added{}.", short(&rule.to_string()), former.unwrap_or_default());
+    let change = RuleChange { add: vec![Rule::from(&rule)], remove, ..RuleChange::default() };
+    match visit.api.call(v1::CHANGE_GROUP_RULES.id(group(&registry)).fields(&change)).await {
+        Ok(_) => visit.done(&next(&visit, id), added),
+        Err(error) => page(&visit, &registry, form, Some(Err(error))).await,
     }
 }
 
 async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
-    visit.check_may_change(visit.registry(id).await?.common.group_id)?;
+    let registry = visit.changeable_registry(id).await?;
     let rule = visit.form.text("rule");
     let question = Question::new(
         format!("Delete the rule “{}”?", short(rule)),
         "From the next pull on, the other rules decide about these images.",
         next(&visit, id),
     );
-    if let Some(page) = visit.ask(question)? {
-        return Ok(page);
-    }
-    let change = RuleChange { add: Vec::new(), remove: vec![rule.to_owned()] };
-    visit.api.call(v1::CHANGE_REGISTRY_RULES.id(id).fields(&change)).await?;
-    visit.done(&next(&visit, id), format!("The rule “{}” was deleted.", short(rule)))
+    let change = RuleChange { remove: vec![rule.to_owned()], ..RuleChange::default() };
+    let request = v1::CHANGE_GROUP_RULES.id(group(&registry)).fields(&change);
+    visit.ask_and_call(question, request, &next(&visit, id), &format!("The rule “{}” was deleted.", short(rule))).await
 }
 
 /// The URL to redirect to after a change of the rules: the image page that the form was opened from, or else the
@@ -152,38 +195,38 @@ pub fn short(rule: &str) -> String {
 
 impl RulePage<'_> {
     fn headline(&self) -> (String, &'static str) {
-        let registry = &self.registry.common.name;
         let image = self.form.values.text("image");
         let digest = format::short_id(self.form.values.text("digest"));
         match self.effect {
-            _ if !self.may_add() => (format!("Try a rule for “{registry}”."), "A trial changes nothing."),
+            _ if !self.may_add() => ("Try a rule.".to_owned(), "A trial changes nothing."),
             "pin" => (
                 format!("Pin {image} to {digest}."),
-                "Within seconds, all pulls of the tag get this digest. Running pulls finish.",
+                "Within seconds, pulls of the tag get this digest in all registries of the group. Running pulls finish.",
             ),
             "release" => (
                 format!("Release {digest} of {image}."),
                 "Pulls get it at once, and the audit log records who released it.",
             ),
             "cooldown" => (
-                format!("Hold new images in “{registry}”."),
+                "Hold new images.".to_owned(),
                 "A tag answers with the newest digest that Roadstead has known for that long, so no pull fails.",
             ),
-            _ => (format!("Make a rule for “{registry}”."), "Nothing changes until you add the rule."),
+            _ if self.form.values.has("edited") => {
+                ("Edit the rule.".to_owned(), "Nothing changes until you add the rule.")
+            }
+            _ => ("Make a rule.".to_owned(), "Nothing changes until you add the rule."),
         }
     }
 
     fn summary(&self, trial: &RuleTrial) -> String {
-        trial.summary(parse(&self.form.values).map_or(Effect::Warn, |rule| rule.effect.into()), |number, noun| {
-            counted(number, noun)
-        })
+        trial.summary(parse(&self.form.values).map_or(Effect::Warn, |rule| rule.effect.into()))
     }
 
     fn hidden(&self) -> impl Iterator<Item = (&str, &str)> {
         let fixed: &[&str] = match self.effect {
-            "pin" | "release" => &["effect", "image", "digest", "page"],
-            "cooldown" => &["effect"],
-            _ => &["lacks"],
+            "pin" | "release" => &["effect", "image", "digest", "page", "edited"],
+            "cooldown" => &["effect", "edited"],
+            _ => &["edited"],
         };
         self.form.values.iter().filter(|(name, _)| fixed.contains(name))
     }

@@ -46,13 +46,12 @@ impl Hit {
     }
 
     fn cached(image: &Image, reference: Option<&str>) -> Self {
-        let name =
-            reference.map_or_else(|| image.pulled_as.clone(), |reference| with_reference(&image.pulled_as, reference));
+        let name = reference.map_or_else(|| image.name.clone(), |reference| with_reference(&image.name, reference));
         Self::image(&name, image.registry_id, &format!("from {}", image.upstream_name))
     }
 
     fn why(text: &str, label: &str) -> Self {
-        Self::new(Fields::default().with("q", text).link("/ui/why"), label, "why a pull failed")
+        Self::new(Fields::of("q", text).link("/ui/why"), label, "why a pull failed")
     }
 }
 
@@ -82,7 +81,7 @@ async fn show(visit: Visit) -> Result {
     if visit.is_partial() {
         // The search dialog inserts this response into the current page, where a full error page would not fit. So a
         // failure is rendered as a search result.
-        let retry = Fields::default().with("q", text).link("/ui/search");
+        let retry = Fields::of("q", text).link("/ui/search");
         let failed = |_| Hits { found: Vec::new(), offers: vec![Hit::new(retry, "The search failed", "see why")] };
         return Ok(Html(hits.unwrap_or_else(failed).render()?).into_response());
     }
@@ -122,7 +121,7 @@ async fn by_word(visit: &Visit, word: &str) -> Result<Hits> {
     found.extend(cached.images.iter().map(|image| Hit::cached(image, None)));
     if cached.matching.all > cached.images.len() as u64 {
         let label = format!("All {} images with “{word}”", count(cached.matching.all));
-        found.push(Hit::new(Fields::default().with("q", word).link("/ui/images"), label, "list"));
+        found.push(Hit::new(Fields::of("q", word).link("/ui/images"), label, "list"));
     }
     let shared = SharedImages::read(visit, word).await?;
     found.extend(
@@ -169,38 +168,24 @@ async fn by_name(visit: &Visit, text: &str) -> Result<Vec<Hit>> {
     Ok(hits)
 }
 
-/// The search result for an image reference. It links to the cached image of that name; `alpine` also finds
-/// `library/alpine`. If no such image is cached, it links to the page that predicts what a pull would get.
+/// The search result for an image reference. It links to the only cached image of that name; `alpine` also finds
+/// `library/alpine`. Otherwise it links to the page that predicts what a pull of the name would get.
 async fn by_reference(visit: &Visit, image: &ImageReference) -> Result<Hit> {
     let registries = visit.registries().await?;
-    let prefixed = image.with_prefix(|prefix| FullRegistry::with_prefix(&registries, prefix));
+    let host = image.namespace.as_ref().map(ToString::to_string).unwrap_or_default();
+    let mirror = registries.iter().find(|one| one.mirrors.contains(&host)).map(|one| one.common.id);
+    let prefixed =
+        image.with_prefix(|prefix| FullRegistry::with_prefix(&registries, prefix).filter(|_| mirror.is_none()));
     let image = prefixed.as_ref().unwrap_or(image);
     let reference = image.reference.as_ref().map(ToString::to_string);
-    let name = |repository: &str| match &reference {
-        Some(reference) => with_reference(repository, reference),
-        None => repository.to_owned(),
-    };
-    if let Some(registry) = image.registry {
-        return Ok(Hit::image(&name(image.repository.as_str()), Some(registry.0), "image"));
+    let name = if host == visit.host() { image.repository.to_string() } else { image.name() };
+    let mut cached = images::named(visit, &name, 2).await?.images;
+    if let Some(official) = image.repository.official().filter(|_| image.namespace.is_none()) {
+        cached.extend(images::named(visit, official.as_str(), 2).await?.images);
     }
-    let upstreams = visit.upstreams().await?;
-    let serves_host = |upstream: &&FullUpstream| {
-        image.namespace.as_ref().is_some_and(|host| upstream.naming().is_some_and(|settings| settings.serves(host)))
-    };
-    let serving: Vec<_> = upstreams.iter().filter(serves_host).map(|upstream| upstream.common.id).collect();
-    let is_meant = |cached: &&Image| {
-        serving.contains(&cached.upstream_id) || serving.is_empty() && cached.pulled_as == cached.image
-    };
-    let official = image.repository.official().filter(|_| image.namespace.is_none());
-    for repository in [&image.repository].into_iter().chain(&official) {
-        let cached = images::named(visit, repository.as_str(), HITS_MAX).await?;
-        if let Some(cached) = cached.images.iter().find(is_meant) {
-            return Ok(Hit::cached(cached, reference.as_deref()));
-        }
+    if let ([only], None) = (&cached[..], image.registry) {
+        return Ok(Hit::cached(only, reference.as_deref()));
     }
-    let registry = upstreams.iter().filter(serves_host).find_map(|upstream| upstream.registry_upstreams.first());
-    let host = image.namespace.as_ref().filter(|host| registry.is_some() && !host.as_str().contains(':'));
-    let repository = host.map_or_else(|| image.repository.to_string(), |host| format!("{host}/{}", image.repository));
-    let note = if upstreams.iter().any(|upstream| visit.is_foreign(upstream)) { "image" } else { "not cached" };
-    Ok(Hit::image(&name(&repository), registry.map(|link| link.registry_id), note))
+    let name = reference.map_or(name.clone(), |reference| with_reference(&name, &reference));
+    Ok(Hit::image(&name, image.registry.map(|id| id.0).or(mirror), "image"))
 }

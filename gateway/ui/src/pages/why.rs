@@ -57,7 +57,7 @@ async fn by_text(visit: Visit) -> Result {
 pub async fn explain(visit: &Visit, text: &str) -> Result {
     let terms = Some(SearchTerms::of(text)).filter(|terms| !terms.is_empty()).map(|terms| terms.to_string());
     let text: String = text.chars().skip(text.chars().count().saturating_sub(TEXT_CHARACTERS_MAX)).collect();
-    let query = Fields::default().with("text", &text).with("cause", visit.query.text("cause"));
+    let query = Fields::of("text", &text).with("cause", visit.query.text("cause"));
     let fields = json!({ "text": terms.clone().or_else(|| query.optional("text")), "cause": query.optional("cause") });
     let (why, form) = match visit.api.call(v1::WHY.unchecked_fields(fields)).await {
         Ok(why) => (Some(why), Form::new(query.clone())),
@@ -69,7 +69,7 @@ pub async fn explain(visit: &Visit, text: &str) -> Result {
     let is_posted = visit.form.iter().next().is_some();
     if let (Some(why), Some(terms)) = (why.as_ref().filter(|why| is_posted && why.cause.is_some()), &terms) {
         let shared = why.stories.first().filter(|_| why.is_certain).map_or(terms, |story| &story.request_id);
-        return Ok(Redirect::to(&Fields::default().with("q", shared.trim()).link("/ui/why")).into_response());
+        return Ok(Redirect::to(&Fields::of("q", shared.trim()).link("/ui/why")).into_response());
     }
     let mut page = WhyPage {
         visit,
@@ -109,7 +109,7 @@ impl<'a> WhyPage<'a> {
             ),
             _ => None,
         };
-        self.form = Form::new(Fields::default());
+        self.form = Form::default();
         // The record of a failed pull has no upstream ID, so the upstream is recognised by its name in the summary.
         let upstreams = self.visit.upstreams().await?;
         let registry = self.story.and_then(|story| story.registry_id);

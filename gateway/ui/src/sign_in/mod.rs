@@ -58,7 +58,7 @@ struct SignIn<'a> {
 
 fn page(backend: &Backend, browser: &Browser, refusal: Option<&str>) -> Result {
     let provider = backend.provider.as_ref().map(|provider| {
-        let link = Fields::default().with("next", browser.query.text("next")).link(provider::PATH);
+        let link = Fields::of("next", browser.query.text("next")).link(provider::PATH);
         (provider.provider_name().unwrap_or_else(|| "single sign-on".to_owned()), link)
     });
     layout::render(browser, None, "Sign in", &SignIn { browser, provider, refusal })

@@ -114,7 +114,7 @@ fn failed(browser: &Browser, failure: Failure, next: &str) -> Result {
         Failure::SignIn(SignInError::NoRule { claims, .. }) => claims,
         _ => Vec::new(),
     };
-    let page = FailurePage { headline, advice, claims, again: Fields::default().with("next", next).link(PATH) };
+    let page = FailurePage { headline, advice, claims, again: Fields::of("next", next).link(PATH) };
     Ok((status, layout::render(browser, None, "Not signed in", &page)?).into_response())
 }
 

@@ -4,7 +4,7 @@ use roadstead_base::config::StorageLimit;
 use roadstead_proto::day::Day;
 use roadstead_proto::limits;
 use roadstead_records::audit::{AUDIT_MAX_BYTES, StoredDays};
-use roadstead_storage::local_files::free_space::{Volume, volume_of};
+use roadstead_storage::local_files::free_space::volume_of;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
@@ -14,17 +14,6 @@ use super::eviction_thresholds::{VOLUME_IN_USE, percent};
 /// The audit log's share of the store, in percent. Images cannot take this space, because no layers are stored once the
 /// store is 95 % full.
 const AUDIT_PART: u64 = 5;
-
-/// The size limit of the audit log in a store with a budget of this many bytes.
-fn audit_limit_of_budget(budget: u64) -> u64 {
-    percent(budget, AUDIT_PART)
-}
-
-/// The size limit of the audit log on a volume. It is based on the volume's total size and not on its free space, so
-/// audit records are not deleted when other files fill the volume.
-fn audit_limit_of_volume(volume: Volume) -> u64 {
-    audit_limit_of_budget(percent(volume.total, VOLUME_IN_USE))
-}
 
 impl SpaceManager {
     /// Sets the limit of the audit log, and deletes the oldest records beyond it.
@@ -56,11 +45,14 @@ impl SpaceManager {
         }
     }
 
+    /// The size limit of the audit log. On a volume, it is based on the total size and not on the free space, so audit
+    /// records are not deleted when other files fill the volume.
     fn audit_limit(&self) -> u64 {
-        match &self.settings.limit {
-            StorageLimit::Budget(bytes) => audit_limit_of_budget(*bytes),
-            StorageLimit::Volume(path) => volume_of(path).map_or(AUDIT_MAX_BYTES, audit_limit_of_volume),
-            StorageLimit::Unlimited => AUDIT_MAX_BYTES,
-        }
+        let budget = match &self.settings.limit {
+            StorageLimit::Budget(bytes) => Some(*bytes),
+            StorageLimit::Volume(path) => volume_of(path).ok().map(|volume| percent(volume.total, VOLUME_IN_USE)),
+            StorageLimit::Unlimited => None,
+        };
+        budget.map_or(AUDIT_MAX_BYTES, |budget| percent(budget, AUDIT_PART))
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! An object is first *retired*, which means scheduled for deletion. Gateways start no new reads of retired objects,
 //! and report in their heartbeats which ones they are still reading. The longest-running gateway of the region, the
-//! *keeper*, evicts images and deletes the retired objects that nobody reads. Its work is idempotent, so it is harmless
+//! *keeper*, evicts images and deletes the retired objects that no gateway reads. Its work is idempotent, so it is harmless
 //! if two gateways briefly act as keeper, and another gateway can take over at any point.
 //!
 //! `roadstead_state::stored::objects` decides when an object is retired.
@@ -38,7 +38,7 @@ use roadstead_records::audit::AuditRetention;
 use roadstead_storage::blob::BlobStore;
 use roadstead_storage::disk_tier::DiskTier;
 use roadstead_storage::local_files::free_space::volume_of;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
 use roadstead_cache::cluster::session::Session;
@@ -149,14 +149,9 @@ impl SpaceManager {
         let mut progress = KeeperProgress::default();
         let work = async {
             loop {
-                while match self.check(&mut progress).await {
-                    Ok(has_changed) => has_changed,
-                    Err(error) => {
-                        debug!(%error, "the object store could not be checked");
-                        false
-                    }
-                } {}
-                drop(tokio::time::timeout(limits::FAST_CHECK_EVERY, self.objects.until_check_due()).await);
+                let log = |error: &MetaError| debug!(%error, "the object store could not be checked");
+                while let Ok(true) = self.check(&mut progress).await.inspect_err(log) {}
+                drop(timeout(limits::FAST_CHECK_EVERY, self.objects.until_check_due()).await);
             }
         };
         tokio::join!(work, self.scrub(), self.limit_audit_log());
@@ -170,7 +165,7 @@ impl SpaceManager {
         // random digest. Otherwise, with frequent restarts, the last objects would never be verified.
         let mut verified = Some(Some(Digest::sha256(&self.scrubber.clock.now().0.to_be_bytes())));
         loop {
-            tokio::time::sleep(SCRUB_EVERY.min(self.settings.unknown_after)).await;
+            sleep(SCRUB_EVERY.min(self.settings.unknown_after)).await;
             if !self.session.is_oldest_in_region() {
                 continue;
             }
@@ -189,7 +184,7 @@ impl SpaceManager {
                     Ok(objects) => {
                         verified = objects.next.map(Some);
                         let damaged = u32::try_from(objects.damaged.len()).unwrap_or(u32::MAX);
-                        tokio::time::sleep(REPAIR_PAUSE * damaged).await;
+                        sleep(REPAIR_PAUSE * damaged).await;
                     }
                     Err(error) => {
                         debug!(%error, "stored objects could not be verified");
@@ -397,7 +392,7 @@ impl SpaceManager {
 
 /// Combines the gateways' reports to find out which objects can be deleted. Returns the raft log position that all
 /// gateways have processed, and the objects that are still being read. An object can be deleted if its deletion was
-/// scheduled by that position, and nobody reads it. `None` if a gateway has not reported yet.
+/// scheduled by that position, and no gateway reads it. `None` if a gateway has not reported yet.
 fn released_by_all(members: &[FleetMember]) -> Option<(Revision, HashSet<ObjectKey>)> {
     let reports: Vec<&Report> = members.iter().map(|member| member.report.as_ref()).collect::<Option<_>>()?;
     let released = reports.iter().map(|report| report.released).min()?;

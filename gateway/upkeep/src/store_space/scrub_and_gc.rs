@@ -21,7 +21,7 @@ use roadstead_proto::metadata::{MetaError, MetaStore};
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::blob::{BlobStore, ListedObject, ListingScope, PutPart};
 use roadstead_storage::error::StorageError;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{info, warn};
 
 use super::bucket_owner::{BucketOwner, OwnerError};
@@ -62,7 +62,7 @@ pub struct ListedObjects {
     pub young_bytes: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct VerifiedObjects {
     pub objects: u64,
     pub bytes: u64,
@@ -119,7 +119,7 @@ impl Scrubber {
                 self.meta.propose(Command::RetireObjects { region, objects }).await?;
             }
             report(found);
-            tokio::time::sleep(LIST_PAUSE).await;
+            sleep(LIST_PAUSE).await;
         }
         if delete && found.unknown_objects > 0 {
             info!(
@@ -187,19 +187,20 @@ impl Scrubber {
         let end = Instant::now() + VERIFY_FOR;
         let query = ObjectsQuery { region: self.region.clone(), after, with_last_use: false };
         let page = self.meta.objects(&query, Consistency::Local).await?;
-        let mut verified = VerifiedObjects { objects: 0, bytes: 0, damaged: Vec::new(), unread: None, next: page.next };
+        let mut verified = VerifiedObjects { next: page.next, ..VerifiedObjects::default() };
         for object in page.objects {
             let digest = object.object.digest;
-            match self.is_intact(&object, bytes_per_second).await {
-                Ok(is_intact) => {
+            match self.digest_matches(&object.object, object.stored.size, bytes_per_second).await {
+                // An outage of the store says nothing about the object. A missing or corrupt one counts as damaged.
+                Err(error) if !error.is_miss() => verified.unread = Some(error),
+                is_intact => {
                     verified.objects += 1;
                     verified.bytes += object.stored.size;
-                    if !is_intact {
+                    if !matches!(is_intact, Ok(true)) {
                         let repaired = self.repair(&object).await;
                         verified.damaged.push((object, repaired));
                     }
                 }
-                Err(error) => verified.unread = Some(error),
             }
             if Instant::now() >= end {
                 verified.next = Some(digest);
@@ -225,15 +226,7 @@ impl Scrubber {
         repaired
     }
 
-    /// Reads the object and compares its digest. An outage of the store is an error, because it says nothing about the
-    /// object.
-    async fn is_intact(&self, object: &ReferencedObject, bytes_per_second: u64) -> Result<bool, StorageError> {
-        match self.digest_matches(&object.object, object.stored.size, bytes_per_second).await {
-            Err(error) if error.is_miss() => Ok(false),
-            result => result,
-        }
-    }
-
+    /// Reads the object and compares its digest.
     async fn digest_matches(&self, key: &ObjectKey, size: u64, bytes_per_second: u64) -> Result<bool, StorageError> {
         let began = Instant::now();
         let mut read = 0;
@@ -243,7 +236,7 @@ impl Scrubber {
             let piece = piece?;
             verifier.update(&piece);
             read += piece.len();
-            tokio::time::sleep_until(began + Duration::from_secs_f64(read as f64 / bytes_per_second as f64)).await;
+            sleep_until(began + Duration::from_secs_f64(read as f64 / bytes_per_second as f64)).await;
         }
         Ok(verifier.finish().is_ok())
     }

@@ -24,7 +24,7 @@ use serde::Deserialize;
 use url::{Host, Url};
 
 use super::refused_password_backoff::{CredentialGuard, UpstreamAccount};
-use crate::error::{UpstreamAnswer, UpstreamFault};
+use crate::error::{Result, UpstreamAnswer, UpstreamFault};
 use crate::passwords::Passwords;
 use crate::protocol::classify_response::StatusResponse;
 use crate::protocol::deadline::Deadline;
@@ -78,7 +78,7 @@ impl Authorization {
     }
 }
 
-type TokenFetchResult = Result<UpstreamAnswer<HeaderValue>, UpstreamFault>;
+type TokenFetchResult = Result<UpstreamAnswer<HeaderValue>>;
 
 /// Fetches and caches the bearer tokens of upstream registries. Concurrent requests for the same token share one fetch.
 pub(crate) struct UpstreamTokens {
@@ -105,28 +105,25 @@ struct TokenAnswer {
 }
 
 /// The `Authorization` header and its lifetime, from the response of a token endpoint.
-fn parse_response(body: &[u8]) -> Result<(HeaderValue, Duration), UpstreamFault> {
+fn parse_response(body: &[u8]) -> Result<(HeaderValue, Duration)> {
     let answer: TokenAnswer = serde_json::from_slice(body).map_err(|_| {
-        UpstreamFault::BadAnswer(
-            "the response of the token endpoint is not valid JSON of the token specification".to_owned(),
-        )
+        UpstreamFault::bad_answer("the response of the token endpoint is not valid JSON of the token specification")
     })?;
     let token = [answer.access_token, answer.token].into_iter().flatten().find(|token| !token.is_empty());
-    let token =
-        token.ok_or_else(|| UpstreamFault::BadAnswer("the response of the token endpoint has no token".to_owned()))?;
+    let token = token.ok_or_else(|| UpstreamFault::bad_answer("the response of the token endpoint has no token"))?;
     let lifetime = answer.expires_in.as_u64().map_or(TOKEN_DEFAULT_LIFETIME, Duration::from_secs);
     Ok((secret_header(&format!("Bearer {token}"))?, lifetime))
 }
 
 /// `Authorization: Basic` of a user name and password.
-fn basic(username: &str, password: &Secret) -> Result<HeaderValue, UpstreamFault> {
+fn basic(username: &str, password: &Secret) -> Result<HeaderValue> {
     let pair = Secret::new(format!("{username}:{}", password.expose()));
     secret_header(&format!("Basic {}", STANDARD.encode(pair.expose())))
 }
 
-fn secret_header(text: &str) -> Result<HeaderValue, UpstreamFault> {
+fn secret_header(text: &str) -> Result<HeaderValue> {
     let mut value = HeaderValue::from_str(text)
-        .map_err(|_| UpstreamFault::BadAnswer("the credentials or the token cannot be sent in a header".to_owned()))?;
+        .map_err(|_| UpstreamFault::bad_answer("the credentials or the token cannot be sent in a header"))?;
     value.set_sensitive(true);
     Ok(value)
 }
@@ -183,7 +180,7 @@ impl UpstreamTokens {
         scope: &str,
         refused: Option<&Authorization>,
         deadline: &Deadline,
-    ) -> Result<UpstreamAnswer<Authorization>, UpstreamFault> {
+    ) -> Result<UpstreamAnswer<Authorization>> {
         let fresh = |header| Authorization { header, answers: sent.clone(), cached_at: None };
         let login = if sent.is_own { self.passwords.current(view, scope.is_empty()).await? } else { None };
         let credentials = login.map(|login| basic(&login.username, &login.password)).transpose()?;
@@ -221,20 +218,15 @@ impl UpstreamTokens {
         if let Ok(realm) = key.realm.parse() {
             deadline.waits_for(&realm);
         }
-        let tokens = Arc::clone(self);
-        let registry = settings.url.api("");
-        let ca = settings.ca.clone();
-        let token_host = settings.token_host.clone();
-        let is_cloud = settings.auth.method.is_cloud();
         let fetch = TokenFetch {
-            tokens,
+            tokens: Arc::clone(self),
             key,
-            registry,
-            is_cloud,
-            token_host,
+            registry: settings.url.api(""),
+            is_cloud: settings.auth.method.is_cloud(),
+            token_host: settings.token_host.clone(),
             referred_by: sent.server,
             credentials,
-            ca,
+            ca: settings.ca.clone(),
             account,
         };
         if scope.is_empty() {
@@ -246,7 +238,7 @@ impl UpstreamTokens {
             let _slots = (slot, turn);
             fetch.for_repository().await
         });
-        let abandoned = |_| UpstreamFault::BadAnswer("the token request was abandoned".to_owned());
+        let abandoned = |_| UpstreamFault::bad_answer("the token request was abandoned");
         Ok(flight.await.map_err(abandoned)?.0?.map(fresh))
     }
 }
@@ -344,10 +336,10 @@ impl TokenFetch {
     }
 
     /// Requests a token. Returns it with its lifetime, or the response that came instead.
-    async fn request(&self, scope: &str) -> Result<Result<(HeaderValue, Duration), StatusResponse>, UpstreamFault> {
+    async fn request(&self, scope: &str) -> Result<Result<(HeaderValue, Duration), StatusResponse>> {
         let mut url = redirect_url::as_written(&self.key.realm)
             .filter(|url| matches!(url.scheme(), "http" | "https"))
-            .ok_or_else(|| UpstreamFault::BadAnswer("the token realm is not an http or https URL".to_owned()))?;
+            .ok_or_else(|| UpstreamFault::bad_answer("the token realm is not an http or https URL"))?;
         if self.credentials.is_some() && !self.is_trusted(&url) {
             return Err(foreign_realm(&url));
         }
@@ -370,7 +362,7 @@ impl TokenFetch {
 
     /// Sends a GET request to a token endpoint, and follows its redirects. `credentials` are sent only to hosts that
     /// are trusted with the upstream's password.
-    async fn send(&self, url: Url, credentials: Option<&HeaderValue>) -> Result<HttpResponse, UpstreamFault> {
+    async fn send(&self, url: Url, credentials: Option<&HeaderValue>) -> Result<HttpResponse> {
         let mut chain = RedirectChain::new(url, Some(self.referred_by));
         // Set to the reason once a redirect has led to a host that must not get the credentials.
         let mut withheld = None;

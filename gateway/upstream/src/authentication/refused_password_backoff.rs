@@ -35,7 +35,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::error::UpstreamFault;
+use crate::error::{Result, UpstreamFault};
 use crate::metrics::UpstreamMetrics;
 use crate::protocol::deadline::Deadline;
 
@@ -171,11 +171,7 @@ impl CredentialGuard {
     /// Waits until the concurrency limit allows a request with the account's password. The caller holds the returned
     /// slot until it has recorded the response. Fails while sign-ins are paused because the upstream has refused the
     /// password.
-    pub(crate) async fn password_slot(
-        &self,
-        account: &UpstreamAccount,
-        deadline: &Deadline,
-    ) -> Result<Slot, UpstreamFault> {
+    pub(crate) async fn password_slot(&self, account: &UpstreamAccount, deadline: &Deadline) -> Result<Slot> {
         let attempts = self.attempts.get_or_default(&account.source);
         {
             let mut state = attempts.state.lock();
@@ -202,8 +198,8 @@ impl CredentialGuard {
     pub(crate) async fn check_password(
         &self,
         account: &UpstreamAccount,
-        sign_in: impl Future<Output = Result<(), UpstreamFault>>,
-    ) -> Result<(), UpstreamFault> {
+        sign_in: impl Future<Output = Result<()>>,
+    ) -> Result<()> {
         let attempts = self.attempts.get_or_default(&account.source);
         let answered_at = Instant::now();
         let mut checked_at = attempts.checked_at.lock().await;
@@ -245,7 +241,7 @@ impl CredentialGuard {
     }
 
     /// Records the outcome of a request with the credentials.
-    pub(crate) fn record<T>(&self, account: &UpstreamAccount, answer: &Result<T, UpstreamFault>) {
+    pub(crate) fn record<T>(&self, account: &UpstreamAccount, answer: &Result<T>) {
         match answer {
             Ok(_) => self.record_accepted(account),
             Err(UpstreamFault::CredentialsRefused(status)) => self.record_refused(account, *status),

@@ -34,7 +34,7 @@ use super::circuit_breaker::{
 };
 use super::last_failure::LastFailure;
 use super::rate_budget::RateLimitStatus;
-use crate::error::{UpstreamAnswer, UpstreamFault};
+use crate::error::{Result, UpstreamAnswer, UpstreamFault};
 use crate::metrics::UpstreamMetrics;
 
 /// Most upstream accounts in the status report that a gateway sends to the others each second. That is about 100 KiB.
@@ -135,7 +135,7 @@ impl CircuitBreakers {
         subject: u64,
         attempt: Attempt,
         now: Monotonic,
-    ) -> Result<RequestGuard, UpstreamFault> {
+    ) -> Result<RequestGuard> {
         let health = self.sources.get_or_default(&key(view));
         let admission = {
             let mut locked = health.lock();
@@ -170,7 +170,7 @@ impl CircuitBreakers {
         subject: u64,
         attempt: Attempt,
         clock: &dyn Clock,
-    ) -> Result<RequestGuard, UpstreamFault> {
+    ) -> Result<RequestGuard> {
         let admit = || self.admit(view, circuit, subject, attempt, clock.monotonic());
         let until = Instant::now() + BREAKER_PROBE_WAIT;
         loop {
@@ -358,7 +358,7 @@ impl CircuitBreakers {
 
 impl RequestGuard {
     /// Records how the request ended.
-    pub(crate) fn finish<T>(mut self, answer: &Result<UpstreamAnswer<T>, UpstreamFault>, now: Monotonic) {
+    pub(crate) fn finish<T>(mut self, answer: &Result<UpstreamAnswer<T>>, now: Monotonic) {
         self.health.lock().last_failure.record(self.circuit.label(), answer.as_ref().err(), now);
         let result = match answer {
             Err(fault) if counts_as_failure(fault) => RequestResult::Fault(fault.clone()),

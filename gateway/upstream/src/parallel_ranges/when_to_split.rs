@@ -19,7 +19,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
 use roadstead_proto::limits;
 use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::connections_per_host::Host;
 use super::plateau::{Plateau, Rounds};
@@ -314,7 +314,7 @@ async fn read_range<E: Send>(
         if rest.is_empty() || !source.allows_parallel() {
             break;
         }
-        tokio::time::sleep(limits::RESUME_BACKOFF).await;
+        sleep(limits::RESUME_BACKOFF).await;
     }
     if let Some(since) = first_byte_at {
         host.record_speed_since(mark);

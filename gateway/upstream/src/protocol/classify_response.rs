@@ -20,11 +20,11 @@ use roadstead_proto::limits;
 use roadstead_proto::time::Timestamp;
 use serde_json::Value;
 
-use crate::error::{UpstreamDenial, UpstreamFault, UpstreamMiss};
-use crate::protocol::deadline::Deadline;
-use crate::protocol::headers::header;
-use crate::protocol::parse_challenge::{self, Challenge};
-use crate::protocol::response_body::read_body;
+use super::deadline::Deadline;
+use super::headers::header;
+use super::parse_challenge::{self, Challenge};
+use super::response_body::read_body;
+use crate::error::{Result, UpstreamDenial, UpstreamFault, UpstreamMiss};
 
 /// Most bytes that are read of an error body.
 const UPSTREAM_ERROR_BODY_MAX_BYTES: u64 = 64 * 1024;
@@ -79,7 +79,7 @@ impl StatusResponse {
     /// Classifies the error response to a manifest, blob or list request as "not found or no access" (`Ok`) or as a
     /// failure (`Err`). This assumes that [the registry sent it](Self::is_from_registry) and that the password is
     /// right. `signed_in` says whether the request used the stored credentials.
-    pub(crate) fn of_repository(&self, signed_in: bool) -> Result<UpstreamMiss, UpstreamFault> {
+    pub(crate) fn of_repository(&self, signed_in: bool) -> Result<UpstreamMiss> {
         match (self.status, &self.challenge) {
             // An outdated token was already replaced before this point, so the registry has rejected a new one. That is
             // a failure of the upstream, and says nothing about whether the repository exists.
@@ -97,7 +97,7 @@ impl StatusResponse {
 
     /// Classifies the error response of a token endpoint as "not found or no access" (`Ok`) or as a failure (`Err`).
     /// This assumes that the password is right.
-    pub(crate) fn of_token_endpoint(&self, signed_in: bool) -> Result<UpstreamMiss, UpstreamFault> {
+    pub(crate) fn of_token_endpoint(&self, signed_in: bool) -> Result<UpstreamMiss> {
         match self.status {
             _ if self.is_impossible_name() => Ok(UpstreamMiss::NotFound),
             StatusCode::NOT_FOUND if self.has_code(&["NAME_UNKNOWN"]) => Ok(UpstreamMiss::NotFound),
@@ -111,7 +111,7 @@ impl StatusResponse {
 
     /// Classifies the response to a request for `/v2/`. `Ok` means that a registry has answered, and holds its
     /// challenge if it sent one.
-    pub(crate) fn of_root(self, sent_password: bool) -> Result<Option<Challenge>, UpstreamFault> {
+    pub(crate) fn of_root(self, sent_password: bool) -> Result<Option<Challenge>> {
         match (self.status, &self.challenge) {
             (StatusCode::UNAUTHORIZED, Some(Challenge::Bearer { .. })) => Ok(self.challenge),
             _ if sent_password && self.may_refuse_password() => Err(UpstreamFault::CredentialsRefused(self.status)),
@@ -192,13 +192,13 @@ fn repeats_credentials(message: &str, sent: &HeaderValue) -> bool {
 }
 
 /// Fails if the headers of a successful response are those of a web page instead of the content.
-pub(crate) fn check_content(headers: &HeaderMap) -> Result<(), UpstreamFault> {
+pub(crate) fn check_content(headers: &HeaderMap) -> Result<()> {
     let is_html = header(headers, &CONTENT_TYPE).is_some_and(|text| text.starts_with("text/html"));
     if is_html && !headers.contains_key(DOCKER_CONTENT_DIGEST) { Err(web_page()) } else { Ok(()) }
 }
 
 pub(crate) fn web_page() -> UpstreamFault {
-    UpstreamFault::BadAnswer("a web page instead of the response of a registry".to_owned())
+    UpstreamFault::bad_answer("a web page instead of the response of a registry")
 }
 
 /// Whether the status may mean that access is denied. This includes 404, because some registries hide private content

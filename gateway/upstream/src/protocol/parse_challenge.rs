@@ -144,14 +144,15 @@ impl<'a> Scanner<'a> {
         }
     }
 
+    fn take_until(&mut self, is_end: impl Fn(char) -> bool) -> &'a str {
+        let (taken, rest) = self.rest.split_at(self.rest.find(is_end).unwrap_or(self.rest.len()));
+        self.rest = rest;
+        taken
+    }
+
     /// Reads a `token` (RFC 9110 §5.6.2). It also accepts `/` and `:`, which real registries send in unquoted values.
     fn token(&mut self) -> Option<&'a str> {
-        let end = self
-            .rest
-            .find(|c: char| !(c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~/:".contains(c)))
-            .unwrap_or(self.rest.len());
-        let (token, rest) = self.rest.split_at(end);
-        self.rest = rest;
+        let token = self.take_until(|c| !(c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~/:".contains(c)));
         (!token.is_empty()).then_some(token)
     }
 
@@ -160,10 +161,7 @@ impl<'a> Scanner<'a> {
     /// `Negotiate abc=`, is no parse error.
     fn value(&mut self) -> Option<String> {
         if !self.take('"') {
-            let end = self.rest.find(|c: char| c == ',' || c.is_ascii_whitespace()).unwrap_or(self.rest.len());
-            let (value, rest) = self.rest.split_at(end);
-            self.rest = rest;
-            return Some(value.to_owned());
+            return Some(self.take_until(|c| c == ',' || c.is_ascii_whitespace()).to_owned());
         }
         let mut value = String::new();
         let mut characters = self.rest.char_indices();

@@ -11,7 +11,7 @@ use roadstead_metadata::snapshot::UpstreamView;
 use serde_json::Value;
 use url::{Position, Url};
 
-use crate::error::UpstreamFault;
+use crate::error::{Result, UpstreamFault};
 
 /// Most redirects followed for one request (registries send one or two).
 const UPSTREAM_REDIRECTS_MAX: usize = 5;
@@ -35,12 +35,12 @@ impl RedirectChain {
     }
 
     /// Continues at the target of a redirect.
-    pub(crate) fn advance(&mut self, redirect: &HttpResponse) -> Result<(), UpstreamFault> {
+    pub(crate) fn advance(&mut self, redirect: &HttpResponse) -> Result<()> {
         self.url = redirect_target(&self.url, &redirect.headers)?;
         self.referred_by = Some(ReferredBy(redirect.remote));
         self.redirects += 1;
         if self.redirects > UPSTREAM_REDIRECTS_MAX {
-            return Err(UpstreamFault::Redirect("too many redirects".to_owned()));
+            return Err(not_followed("too many redirects"));
         }
         Ok(())
     }
@@ -48,7 +48,7 @@ impl RedirectChain {
     /// Follows a redirect from an upstream. The network policy normally checks a redirect against the IP address of the
     /// server that sent it. Behind a proxy that address is unknown, so a redirect within the upstream's own origin is
     /// treated like a direct request to the upstream.
-    pub(crate) fn advance_at(&mut self, view: &UpstreamView, redirect: &HttpResponse) -> Result<(), UpstreamFault> {
+    pub(crate) fn advance_at(&mut self, view: &UpstreamView, redirect: &HttpResponse) -> Result<()> {
         self.advance(redirect)?;
         if redirect.remote.is_none() && view.upstream.settings.url.is_origin_of(&self.url) {
             self.referred_by = None;
@@ -64,10 +64,10 @@ pub(crate) fn is_redirect(status: StatusCode) -> bool {
 
 /// Resolves the `Location` of a redirect against `from`. Fails if the target is not an HTTP or HTTPS URL, or if it
 /// would downgrade HTTPS to HTTP.
-pub(crate) fn redirect_target(from: &Url, headers: &HeaderMap) -> Result<Url, UpstreamFault> {
+pub(crate) fn redirect_target(from: &Url, headers: &HeaderMap) -> Result<Url> {
     let location = headers.get(LOCATION).map(|value| ascii(value.as_bytes()));
-    let location = &location.ok_or_else(|| UpstreamFault::Redirect("it has no Location header".to_owned()))?;
-    let not_a_url = || UpstreamFault::Redirect("its target is not a URL".to_owned());
+    let location = &location.ok_or_else(|| not_followed("it has no Location header"))?;
+    let not_a_url = || not_followed("its target is not a URL");
     let mut target = from.join(location).map_err(|_| not_a_url())?;
     // A user name and password in the URL are removed. The transport would send them as credentials, which the
     // redirecting server must not be able to choose.
@@ -75,10 +75,14 @@ pub(crate) fn redirect_target(from: &Url, headers: &HeaderMap) -> Result<Url, Up
         target.set_username("").and_then(|()| target.set_password(None)).map_err(|()| not_a_url())?;
     }
     match (from.scheme(), target.scheme()) {
-        ("https", "http") => Err(UpstreamFault::Redirect("it leads from https to http".to_owned())),
+        ("https", "http") => Err(not_followed("it leads from https to http")),
         (_, "http" | "https") => Ok(verbatim(target, location)),
-        _ => Err(UpstreamFault::Redirect("its target is not an http or https URL".to_owned())),
+        _ => Err(not_followed("its target is not an http or https URL")),
     }
+}
+
+fn not_followed(cause: &str) -> UpstreamFault {
+    UpstreamFault::Redirect(cause.to_owned())
 }
 
 /// Converts a `Location` header to text. The header need not be UTF-8, so its non-ASCII bytes are percent-encoded.

@@ -13,10 +13,10 @@ use roadstead_base::http_exchange::{ExchangeError, HttpResponse};
 use roadstead_base::limits::buffer_memory::Buffer;
 use roadstead_proto::clock::Clock;
 
-use crate::error::{UpstreamAnswer, UpstreamFault, transport_fault};
+use super::deadline::Deadline;
+use super::headers::{content_length, header};
+use crate::error::{Result, UpstreamAnswer, UpstreamFault, transport_fault};
 use crate::health::by_source::RequestGuard;
-use crate::protocol::deadline::Deadline;
-use crate::protocol::headers::{content_length, header};
 
 type Body = BoxStream<'static, Result<Bytes, ExchangeError>>;
 
@@ -34,7 +34,7 @@ impl TrackedBody {
         Self { body, guard: Some(guard), deadline, clock }
     }
 
-    fn finish(&mut self, result: Result<(), UpstreamFault>) {
+    fn finish(&mut self, result: Result<()>) {
         if let Some(guard) = self.guard.take() {
             guard.finish(&result.map(UpstreamAnswer::Here), self.clock.monotonic());
         }
@@ -67,12 +67,7 @@ impl Drop for TrackedBody {
 
 /// Reads a body of at most `max` bytes and checks it against `Content-Length`. `content` is what error messages call
 /// the body, such as "token".
-pub(crate) async fn read_body(
-    mut response: HttpResponse,
-    mut body: Buffer,
-    max: u64,
-    content: &str,
-) -> Result<Bytes, UpstreamFault> {
+pub(crate) async fn read_body(mut response: HttpResponse, mut body: Buffer, max: u64, content: &str) -> Result<Bytes> {
     // A compressed body is refused. The request did not allow compression, and a compressed manifest would have a
     // different digest.
     if header(&response.headers, &CONTENT_ENCODING).is_some_and(|encoding| !encoding.eq_ignore_ascii_case("identity")) {

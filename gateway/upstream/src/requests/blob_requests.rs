@@ -7,9 +7,7 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::StreamExt as _;
-use futures::stream::BoxStream;
 use http::header::{ACCEPT_RANGES, CONTENT_RANGE, CONTENT_TYPE, RANGE};
 use http::{HeaderValue, StatusCode};
 use roadstead_base::http_exchange::{ExchangeError, HttpResponse};
@@ -22,6 +20,7 @@ use roadstead_proto::image::name::RepositoryName;
 use super::send_and_follow_redirects::{FinalHop, UpstreamRequest};
 use crate::client::UpstreamClient;
 use crate::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
+use crate::parallel_ranges::ByteStream;
 use crate::protocol::deadline::Deadline;
 use crate::protocol::deadline::slow_proxy_wait::Preparation;
 use crate::protocol::headers::{content_length, header};
@@ -40,7 +39,7 @@ pub struct BlobBody {
     /// Size of the whole blob, if the upstream sends it.
     pub size: Option<u64>,
     /// The bytes from `offset` on.
-    pub body: BoxStream<'static, Result<Bytes, ExchangeError>>,
+    pub body: ByteStream<ExchangeError>,
     /// Whether the upstream sends the bytes. Otherwise they are copied from the cache of another region.
     pub is_from_upstream: bool,
     /// The URL and credentials for requesting further ranges of the blob. `None` if the server does not support range
@@ -62,7 +61,7 @@ pub async fn get(
     request.preparation = Some(preparation);
     if offset > 0 {
         let range = HeaderValue::from_str(&format!("bytes={offset}-"))
-            .map_err(|_| UpstreamFault::BadAnswer("the Range header cannot be built".to_owned()))?;
+            .map_err(|_| UpstreamFault::bad_answer("the Range header cannot be built"))?;
         request.headers.insert(RANGE, range);
     }
     let response = match request.send(client, view).await? {
@@ -78,7 +77,7 @@ pub async fn get(
     let ignores_ranges =
         header(&response.headers, &ACCEPT_RANGES) == Some("none") || (offset > 0 && response.status == StatusCode::OK);
     let ranges_at = request.final_hop.take().filter(|_| !ignores_ranges).map(Box::new);
-    match response.status {
+    let (offset, size, body) = match response.status {
         StatusCode::OK => {
             let body = if length.is_some_and(|length| length <= POSSIBLE_MANIFEST_MAX_BYTES) {
                 match without_manifest(response.body).await {
@@ -88,33 +87,27 @@ pub async fn get(
             } else {
                 response.body
             };
-            Ok(UpstreamAnswer::Here(BlobBody { offset: 0, size: length, body, is_from_upstream: true, ranges_at }))
+            (0, length, body)
         }
         StatusCode::PARTIAL_CONTENT if offset > 0 => {
             let range = header(&response.headers, &CONTENT_RANGE).and_then(parse_content_range);
-            let (first, size) =
-                range.ok_or_else(|| UpstreamFault::BadAnswer("status 206 without a Content-Range".to_owned()))?;
+            let (first, size) = range.ok_or_else(|| UpstreamFault::bad_answer("status 206 without a Content-Range"))?;
             if first != offset {
                 return Err(UpstreamFault::BadAnswer(format!("status 206 from byte {first}, expected byte {offset}")));
             }
             let size = size.or(length.and_then(|length| offset.checked_add(length)));
-            Ok(UpstreamAnswer::Here(BlobBody { offset, size, body: response.body, is_from_upstream: true, ranges_at }))
+            (offset, size, response.body)
         }
         // The blob ends exactly at `offset`, so nothing is left to read. This happens if an earlier response without
         // `Content-Length` broke off just after its last byte.
         StatusCode::RANGE_NOT_SATISFIABLE
             if offset > 0 && header(&response.headers, &CONTENT_RANGE).and_then(whole_size) == Some(offset) =>
         {
-            Ok(UpstreamAnswer::Here(BlobBody {
-                offset,
-                size: Some(offset),
-                body: futures::stream::empty().boxed(),
-                is_from_upstream: true,
-                ranges_at,
-            }))
+            (offset, Some(offset), futures::stream::empty().boxed())
         }
-        status => Err(UpstreamFault::Status { status, retry_after: None }),
-    }
+        status => return Err(UpstreamFault::Status { status, retry_after: None }),
+    };
+    Ok(UpstreamAnswer::Here(BlobBody { offset, size, body, is_from_upstream: true, ranges_at }))
 }
 
 /// Asks whether the repository has a blob, without downloading it: first by HEAD, then by a GET of one byte.
@@ -159,9 +152,7 @@ pub async fn probe(
 
 /// Returns the body unless it is a manifest. The body is buffered for this check. If it is too slow or breaks off, it
 /// is returned unchecked.
-async fn without_manifest(
-    body: BoxStream<'static, Result<Bytes, ExchangeError>>,
-) -> Option<BoxStream<'static, Result<Bytes, ExchangeError>>> {
+async fn without_manifest(body: ByteStream<ExchangeError>) -> Option<ByteStream<ExchangeError>> {
     let mut chunks = Vec::new();
     let mut buffered = Vec::new();
     let deadline = Deadline::after(MANIFEST_CHECK_TIMEOUT);

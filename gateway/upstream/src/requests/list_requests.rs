@@ -21,9 +21,10 @@ use super::manifest_requests::{self, FetchedManifest};
 use super::referrers_index;
 use super::send_and_follow_redirects::UpstreamRequest;
 use crate::client::UpstreamClient;
-use crate::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
+use crate::error::{Result, UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use crate::protocol::classify_response::web_page;
 use crate::protocol::deadline::Deadline;
+use crate::protocol::headers::header;
 use crate::protocol::link_header;
 use crate::protocol::response_body::read_body;
 use crate::request_kind::{Purpose, RequestKind};
@@ -55,11 +56,11 @@ type PageTags<'a> = BoundedList<Text<'a>, { TAGS_MAX + 1 }>;
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// Parses one page. `earlier_tags` is the number of tags on earlier pages.
-fn read_tags(body: &[u8], earlier_tags: usize) -> Result<Vec<Tag>, UpstreamFault> {
+fn read_tags(body: &[u8], earlier_tags: usize) -> Result<Vec<Tag>> {
     let page = serde_json::from_slice::<TagPage<'_>>(body).ok();
-    let page = page.filter(|page| page.name.is_some() || page.tags.is_some()).ok_or_else(|| {
-        UpstreamFault::BadAnswer("the list of tags is not valid JSON of the distribution API".to_owned())
-    })?;
+    let page = page
+        .filter(|page| page.name.is_some() || page.tags.is_some())
+        .ok_or_else(|| UpstreamFault::bad_answer("the list of tags is not valid JSON of the distribution API"))?;
     let names = page.tags.unwrap_or_default().0;
     if earlier_tags + names.len() > TAGS_MAX {
         return Err(UpstreamFault::BadAnswer(format!("the list has more than {} tags", TAGS_MAX)));
@@ -74,7 +75,7 @@ struct VisitedPages(HashSet<String>);
 impl VisitedPages {
     /// Records the query of the next page, and returns it. Fails if that page was already requested, or if there are
     /// too many pages.
-    fn visit(&mut self, next: String) -> Result<String, UpstreamFault> {
+    fn visit(&mut self, next: String) -> Result<String> {
         if !self.0.insert(next.clone()) {
             return Err(bad_link("it leads back to an earlier page"));
         }
@@ -91,7 +92,7 @@ pub async fn tags(
     view: &UpstreamView,
     repository: &RepositoryName,
     deadline: &Deadline,
-) -> Result<UpstreamAnswer<Vec<Tag>>, UpstreamFault> {
+) -> Result<UpstreamAnswer<Vec<Tag>>> {
     let mut tags = Vec::new();
     let mut total_bytes = 0;
     let mut visited = VisitedPages::default();
@@ -132,7 +133,7 @@ pub async fn referrers(
     subject: &Digest,
     has_listed: bool,
     deadline: &Deadline,
-) -> Result<UpstreamAnswer<FetchedManifest>, UpstreamFault> {
+) -> Result<UpstreamAnswer<FetchedManifest>> {
     let (mut pages, doubt) = match referrers_by_api(client, view, repository, subject, deadline).await {
         Err(fault @ UpstreamFault::Status { status: StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, .. }) => {
             (Vec::new(), Some(fault))
@@ -149,8 +150,7 @@ pub async fn referrers(
     }
     // This runs outside the async worker threads, because it may parse megabytes of JSON.
     let index = offload(move || referrers_index::of_pages(&pages)).await.ok().and_then(Result::ok);
-    let invalid =
-        || UpstreamFault::BadAnswer("the list of referrers is not an image index of at most 4 MiB".to_owned());
+    let invalid = || UpstreamFault::bad_answer("the list of referrers is not an image index of at most 4 MiB");
     let Some(bytes) = index.ok_or_else(invalid)? else { return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound)) };
     let media_type = OCI_INDEX.parse().expect("a valid media type");
     Ok(UpstreamAnswer::Here(FetchedManifest { digest: Digest::sha256(&bytes), bytes, media_type, etag: None }))
@@ -163,7 +163,7 @@ async fn referrers_by_api(
     repository: &RepositoryName,
     subject: &Digest,
     deadline: &Deadline,
-) -> Result<Vec<Bytes>, UpstreamFault> {
+) -> Result<Vec<Bytes>> {
     let mut pages = Vec::new();
     let mut total_bytes = 0;
     let mut visited = VisitedPages::default();
@@ -194,12 +194,7 @@ async fn referrers_by_api(
 }
 
 /// Reads one page, within the remaining size limit of the list.
-async fn page(
-    response: HttpResponse,
-    buffer: Buffer,
-    total_bytes: &mut u64,
-    deadline: &Deadline,
-) -> Result<Bytes, UpstreamFault> {
+async fn page(response: HttpResponse, buffer: Buffer, total_bytes: &mut u64, deadline: &Deadline) -> Result<Bytes> {
     if response.status != StatusCode::OK {
         return Err(UpstreamFault::Status { status: response.status, retry_after: None });
     }
@@ -221,8 +216,7 @@ fn is_unsupported(fault: &UpstreamFault) -> bool {
 }
 
 fn is_index(response: &HttpResponse) -> bool {
-    let media_type = response.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or(OCI_INDEX);
-    media_type.contains("json")
+    header(&response.headers, &CONTENT_TYPE).unwrap_or(OCI_INDEX).contains("json")
 }
 
 fn bad_link(reason: &str) -> UpstreamFault {

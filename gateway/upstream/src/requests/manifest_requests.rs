@@ -13,7 +13,7 @@ use roadstead_proto::limits;
 
 use super::send_and_follow_redirects::UpstreamRequest;
 use crate::client::UpstreamClient;
-use crate::error::{UpstreamAnswer, UpstreamDenial, UpstreamFault, UpstreamMiss};
+use crate::error::{Result, UpstreamAnswer, UpstreamDenial, UpstreamFault, UpstreamMiss};
 use crate::protocol::classify_response::is_head_inconclusive;
 use crate::protocol::deadline::Deadline;
 use crate::protocol::headers::header;
@@ -54,7 +54,7 @@ pub async fn get(
     reference: &Reference,
     purpose: Purpose,
     deadline: &Deadline,
-) -> Result<UpstreamAnswer<FetchedManifest>, UpstreamFault> {
+) -> Result<UpstreamAnswer<FetchedManifest>> {
     let request = request(RequestKind::ManifestGet, purpose, repository, reference, deadline);
     let response = match request.send(client, view).await? {
         UpstreamAnswer::Here(response) => response,
@@ -101,7 +101,7 @@ pub async fn get(
         return if reference.digest().is_some() {
             Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound))
         } else {
-            Err(UpstreamFault::BadAnswer("the response for a tag is not a manifest".to_owned()))
+            Err(UpstreamFault::bad_answer("the response for a tag is not a manifest"))
         };
     }
     // GitLab answers a request for the referrers fallback tag `sha256-<digest>` with the image of that digest, and not
@@ -120,7 +120,7 @@ pub async fn head(
     repository: &RepositoryName,
     reference: &Reference,
     deadline: &Deadline,
-) -> Result<UpstreamAnswer<ManifestHead>, UpstreamFault> {
+) -> Result<UpstreamAnswer<ManifestHead>> {
     let request = request(RequestKind::ManifestHead, Purpose::Pull, repository, reference, deadline);
     match request.send(client, view).await {
         Ok(UpstreamAnswer::Here(response)) => {

@@ -21,10 +21,11 @@ use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::trace;
 use tokio::sync::Notify;
 
+use super::sign_in::{SignIn, ping};
 use crate::authentication::bearer_token_and_realm_trust::Authorization;
 use crate::authentication::refused_password_backoff::UpstreamAccount;
 use crate::client::{Hop, UpstreamClient};
-use crate::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
+use crate::error::{Result, UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use crate::health::by_source::Circuit;
 use crate::health::circuit_breaker::Attempt;
 use crate::protocol::classify_response::{StatusResponse, check_content, is_broken_link, web_page};
@@ -34,13 +35,12 @@ use crate::protocol::host_in_errors::host_of;
 use crate::protocol::redirect_url::{self, RedirectChain, is_redirect};
 use crate::protocol::response_body::TrackedBody;
 use crate::request_kind::{Purpose, RequestKind};
-use crate::requests::sign_in::{SignIn, ping};
 
 /// How long a blob request without a response keeps its slot in the limit on concurrent sign-ins. This short time
 /// applies only if the upstream has just accepted the password, so that it is unlikely to be wrong.
 const ACCEPTED_PASSWORD_WAIT: Duration = Duration::from_millis(250);
 
-type RequestResult = Result<UpstreamAnswer<HttpResponse>, UpstreamFault>;
+type RequestResult = Result<UpstreamAnswer<HttpResponse>>;
 
 /// The last URL in a request's chain of redirects, and the credentials that were sent to it.
 pub struct FinalHop {
@@ -195,9 +195,9 @@ impl<'a> UpstreamRequest<'a> {
             return Err(UpstreamFault::CredentialsSealed(reason.clone()));
         }
         let address = &view.upstream.settings.url;
-        let repository = &address.repository(self.repository).map_err(|_| {
-            UpstreamFault::BadAnswer("the repository name is too long with the upstream's prefix".to_owned())
-        })?;
+        let repository = &address
+            .repository(self.repository)
+            .map_err(|_| UpstreamFault::bad_answer("the repository name is too long with the upstream's prefix"))?;
         let mut url = address.api(&format!("{repository}/{}", self.path));
         if let Some(query) = &self.query {
             url = redirect_url::with_query(url, query);
@@ -270,7 +270,7 @@ impl NextRequest<'_> {
 
     /// Sends the request. If it contains the password, it takes a slot in the limit on concurrent sign-ins. The slot is
     /// returned with the response. The caller holds the slot until it has recorded whether the password was accepted.
-    async fn send(&self) -> Result<(HttpResponse, Option<Slot>), UpstreamFault> {
+    async fn send(&self) -> Result<(HttpResponse, Option<Slot>)> {
         let SignIn { client, view, deadline, .. } = self.sign_in;
         let mut slot =
             if self.sends_password() { Some(client.guard.password_slot(&self.account, deadline).await?) } else { None };
@@ -327,7 +327,7 @@ impl NextRequest<'_> {
 
     /// Handles a successful response: fails if it is a web page instead of the content, and otherwise records that the
     /// credentials work.
-    fn accepted(&self, response: &HttpResponse) -> Result<(), UpstreamFault> {
+    fn accepted(&self, response: &HttpResponse) -> Result<()> {
         let SignIn { client, repository, .. } = self.sign_in;
         // A storage host behind a redirect may guess a wrong content type for a blob, so the type is not checked there.
         // The size and the digest of the blob are checked later.
@@ -344,7 +344,7 @@ impl NextRequest<'_> {
     }
 
     /// Follows a redirect. Credentials are not forwarded to another origin.
-    fn redirected(&mut self, response: &HttpResponse) -> Result<(), UpstreamFault> {
+    fn redirected(&mut self, response: &HttpResponse) -> Result<()> {
         let origin = Origin::of(&self.chain.url);
         self.chain.advance_at(self.sign_in.view, response)?;
         if Origin::of(&self.chain.url) != origin {
@@ -359,11 +359,7 @@ impl NextRequest<'_> {
 
     /// Handles an error response or an authentication challenge. Returns `None` if the request has to be sent again,
     /// for example with a token or as a GET.
-    async fn refused(
-        &mut self,
-        response: HttpResponse,
-        password_slot: Option<Slot>,
-    ) -> Result<Option<UpstreamMiss>, UpstreamFault> {
+    async fn refused(&mut self, response: HttpResponse, password_slot: Option<Slot>) -> Result<Option<UpstreamMiss>> {
         let SignIn { client, view, deadline, .. } = self.sign_in;
         let server = ReferredBy(response.remote);
         let sent = self.authorization.as_ref();

@@ -14,7 +14,7 @@ use roadstead_proto::limits;
 use crate::authentication::bearer_token_and_realm_trust::Authorization;
 use crate::authentication::refused_password_backoff::UpstreamAccount;
 use crate::client::{ChallengeKey, Hop, UpstreamClient};
-use crate::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
+use crate::error::{Result, UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use crate::protocol::classify_response::{StatusResponse, is_refusal};
 use crate::protocol::deadline::Deadline;
 use crate::protocol::parse_challenge::{Challenge, SentChallenge};
@@ -52,7 +52,7 @@ impl SignIn<'_> {
     /// Obtains an `Authorization` header from the repository's remembered `WWW-Authenticate` challenge, which saves the
     /// round trip for a 401. An anonymous upstream may also reuse the challenge of another of its repositories. An
     /// upstream with credentials never does, so that a password is sent only where it was asked for.
-    pub(crate) async fn by_last_challenge(&self) -> Result<Option<Authorization>, UpstreamFault> {
+    pub(crate) async fn by_last_challenge(&self) -> Result<Option<Authorization>> {
         let of_another = || {
             let last = self.client.anonymous_challenges.get(&self.source_key())?;
             Some(SentChallenge { scope: self.pull_scope(), is_borrowed: true, ..last })
@@ -76,7 +76,7 @@ impl SignIn<'_> {
         &self,
         challenge: &SentChallenge,
         refused: Option<&Authorization>,
-    ) -> Result<UpstreamAnswer<Authorization>, UpstreamFault> {
+    ) -> Result<UpstreamAnswer<Authorization>> {
         let challenges = &self.client.challenges;
         let key = self.key();
         let Self { client, view, deadline, .. } = *self;
@@ -120,7 +120,7 @@ impl SignIn<'_> {
         is_own: bool,
         sent: Option<&Authorization>,
         sign_ins: usize,
-    ) -> Result<Option<SentChallenge>, UpstreamFault> {
+    ) -> Result<Option<SentChallenge>> {
         let is_outdated = sent.is_some_and(|token| self.is_outdated(token, response.status));
         // A challenge may ask for access to other repositories than the requested one. That access is requested only if
         // the challenge came from a redirect target, or if a new token without it has just been refused.
@@ -172,7 +172,7 @@ impl SignIn<'_> {
         &self,
         response: &StatusResponse,
         sent: Option<&Authorization>,
-    ) -> Result<UpstreamMiss, UpstreamFault> {
+    ) -> Result<UpstreamMiss> {
         let miss = response.of_repository(self.has_credentials() && sent.is_some_and(|sent| sent.answers.is_own));
         let is_unproven = miss.is_ok() && !response.is_from_registry();
         let guard = &self.client.guard;
@@ -193,7 +193,7 @@ impl SignIn<'_> {
     }
 
     /// Checks the password with a request for `/v2/`, after a request for a repository was refused with `status`.
-    async fn without_repository(&self, password: &Authorization, status: StatusCode) -> Result<(), UpstreamFault> {
+    async fn without_repository(&self, password: &Authorization, status: StatusCode) -> Result<()> {
         let Self { client, view, deadline, .. } = *self;
         if ping(client, view, Some(password), deadline).await?.is_some() {
             // The registry has answered the password with a Bearer challenge, so the remembered Basic challenge is
@@ -227,7 +227,7 @@ pub(crate) async fn ping(
     view: &UpstreamView,
     authorization: Option<&Authorization>,
     deadline: &Deadline,
-) -> Result<Option<SentChallenge>, UpstreamFault> {
+) -> Result<Option<SentChallenge>> {
     let address = &view.upstream.settings.url;
     let mut chain = RedirectChain::new(address.api(""), None);
     loop {

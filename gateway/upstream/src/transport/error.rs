@@ -5,19 +5,13 @@ use std::time::Duration;
 
 use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress};
 use roadstead_https::{Proxy, plain_error};
-use roadstead_storage::error::with_causes;
+use roadstead_storage::error::{error_chain, with_causes};
 
 use super::private_addresses::Unresolved;
 
-fn causes<'a>(
-    error: &'a (dyn std::error::Error + 'static),
-) -> impl Iterator<Item = &'a (dyn std::error::Error + 'static)> {
-    std::iter::successors(Some(error), |error| error.source())
-}
-
 /// Whether the server has closed an HTTP/1.1 connection without sending a complete response.
 pub(super) fn is_closed_unanswered(error: &reqwest::Error) -> bool {
-    causes(error).filter_map(|cause| cause.downcast_ref()).any(hyper::Error::is_incomplete_message)
+    error_chain(error).filter_map(|cause| cause.downcast_ref()).any(hyper::Error::is_incomplete_message)
 }
 
 const SEE_AUTHORITIES: &str =
@@ -65,7 +59,7 @@ fn remedy(error: &(dyn std::error::Error + 'static), text: &str, over_tls: bool)
     // With TLS 1.3, a server rejects a client certificate only after the client has begun to send its request. The
     // alert is then often lost, and the client sees only a closed connection.
     let is_closed = |cause: &hyper::Error| cause.is_canceled() || cause.is_closed();
-    let is_closed = causes(error).filter_map(|cause| cause.downcast_ref()).any(is_closed);
+    let is_closed = error_chain(error).filter_map(|cause| cause.downcast_ref()).any(is_closed);
     let text = text.to_ascii_lowercase();
     let is_closed = is_closed || CLOSED_CONNECTION_TEXTS.iter().any(|words| text.contains(words));
     (over_tls && is_closed).then_some(SEE_IDENTITY_PERHAPS)
@@ -77,10 +71,11 @@ pub(super) fn exchange_error(error: reqwest::Error, timeout: Duration, proxy: Op
     }
     let connecting = error.is_connect();
     let over_tls = error.is_request() && error.url().is_some_and(|url| url.scheme() == "https");
-    if let Some(forbidden) = causes(&error).find_map(|cause| cause.downcast_ref::<ForbiddenAddress>()) {
+    if let Some(forbidden) = error_chain(&error).find_map(|cause| cause.downcast_ref::<ForbiddenAddress>()) {
         return ExchangeError::Forbidden(forbidden.clone());
     }
-    if let (None, Some(unresolved)) = (&proxy, causes(&error).find_map(|cause| cause.downcast_ref::<Unresolved>())) {
+    if let (None, Some(unresolved)) = (&proxy, error_chain(&error).find_map(|cause| cause.downcast_ref::<Unresolved>()))
+    {
         return ExchangeError::Connection(unresolved.to_string());
     }
     // The URL is removed from the error, because the URL of a redirect target contains a signature.

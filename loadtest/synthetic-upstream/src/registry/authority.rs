@@ -96,12 +96,6 @@ impl fmt::Debug for Authority {
     }
 }
 
-impl fmt::Debug for Signed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Signed")
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use rustls::client::verify_server_name;

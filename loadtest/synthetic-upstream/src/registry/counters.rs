@@ -1,13 +1,11 @@
 //! Counts the requests to an upstream and the bytes that it sent.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::requests::route::Origin;
-use crate::registry::requests::route::key_of;
+use super::requests::route::{Origin, key_of};
 
 /// The kind of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -205,27 +203,21 @@ fn is_key_of(key: &str, digest: &str) -> bool {
 }
 
 /// The request counters that the server updates while it runs. Tests can wait for them to change.
-#[derive(Clone, Debug)]
-pub(super) struct LiveCounters {
-    counters: Arc<watch::Sender<Counters>>,
-}
+#[derive(Clone, Debug, Default)]
+pub(super) struct LiveCounters(watch::Sender<Counters>);
 
 impl LiveCounters {
-    pub(super) fn new() -> Self {
-        Self { counters: Arc::new(watch::Sender::new(Counters::default())) }
-    }
-
     pub(super) fn snapshot(&self) -> Counters {
-        self.counters.borrow().clone()
+        self.0.borrow().clone()
     }
 
     pub(super) fn subscribe(&self) -> watch::Receiver<Counters> {
-        self.counters.subscribe()
+        self.0.subscribe()
     }
 
     /// Resets all counters to zero. The number of requests in flight is kept, because it is decremented when they end.
     pub(super) fn reset(&self) {
-        self.counters.send_modify(|counters| {
+        self.0.send_modify(|counters| {
             let in_flight = std::mem::take(&mut counters.in_flight);
             *counters = Counters { peak_in_flight: in_flight.clone(), in_flight, ..Counters::default() };
         });
@@ -235,11 +227,11 @@ impl LiveCounters {
         if origin == Origin::Control {
             return;
         }
-        self.counters.send_modify(|counters| counters.connections += 1);
+        self.0.send_modify(|counters| counters.connections += 1);
     }
 
     pub(super) fn handshake_failed(&self) {
-        self.counters.send_modify(|counters| counters.handshakes_failed += 1);
+        self.0.send_modify(|counters| counters.handshakes_failed += 1);
     }
 
     /// Counts the protocol of a connection, before its first request.
@@ -247,11 +239,11 @@ impl LiveCounters {
         if origin == Origin::Control {
             return;
         }
-        self.counters.send_modify(|counters| *counters.spoken.entry(protocol).or_default() += 1);
+        self.0.send_modify(|counters| *counters.spoken.entry(protocol).or_default() += 1);
     }
 
     pub(super) fn client_certificate_presented(&self, origin: Origin) {
-        self.counters.send_modify(|counters| match origin {
+        self.0.send_modify(|counters| match origin {
             Origin::Registry => counters.client_certificates += 1,
             Origin::Cdn => counters.cdn_client_certificates += 1,
             Origin::Control => {}
@@ -267,7 +259,7 @@ impl LiveCounters {
         key: String,
         recorded: RecordedRequest,
     ) -> CountedRequest {
-        self.counters.send_modify(|counters| {
+        self.0.send_modify(|counters| {
             *counters.protocols.entry(kind).or_default().entry(protocol).or_default() += 1;
             *counters.requests.entry(kind).or_default().entry(key).or_default() += 1;
             counters.ranged += u64::from(recorded.range.is_some());
@@ -300,11 +292,11 @@ enum Outcome {
 
 impl CountedRequest {
     pub(super) fn answered(&self, status: u16) {
-        self.counters.counters.send_modify(|counters| *counters.statuses.entry(status).or_default() += 1);
+        self.counters.0.send_modify(|counters| *counters.statuses.entry(status).or_default() += 1);
     }
 
     pub(super) fn sent(&self, digest: &str, bytes: u64) {
-        self.counters.counters.send_modify(|counters| match counters.bytes.get_mut(digest) {
+        self.counters.0.send_modify(|counters| match counters.bytes.get_mut(digest) {
             Some(sum) => *sum += bytes,
             None => {
                 counters.bytes.insert(digest.to_owned(), bytes);
@@ -321,7 +313,7 @@ impl CountedRequest {
         if !std::mem::replace(&mut self.open, false) {
             return;
         }
-        self.counters.counters.send_modify(|counters| {
+        self.counters.0.send_modify(|counters| {
             if let Some(now) = counters.in_flight.get_mut(&self.kind) {
                 *now = now.saturating_sub(1);
             }

@@ -40,13 +40,12 @@ impl Expiry {
 
     /// Expires the tokens or redirect URLs that are due once `sent` bytes of the body have been sent.
     pub(crate) fn sent(&mut self, sent: u64) {
-        while self.due.front().is_some_and(|(after, _)| *after <= sent) {
-            match self.due.pop_front() {
-                Some((_, Expiring::Tokens(tokens))) => tokens.revoke_all(),
-                Some((_, Expiring::Redirects(signature))) => {
+        while let Some((_, expiring)) = self.due.pop_front_if(|(after, _)| *after <= sent) {
+            match expiring {
+                Expiring::Tokens(tokens) => tokens.revoke_all(),
+                Expiring::Redirects(signature) => {
                     signature.fetch_add(1, Ordering::Relaxed);
                 }
-                None => {}
             }
         }
     }

@@ -6,7 +6,7 @@ use http::StatusCode;
 use http::header::{HeaderName, RETRY_AFTER};
 
 use super::answer::Answer;
-use crate::registry::requests::caller::Caller;
+use super::requests::caller::Caller;
 
 /// Allows a number of pulls within a time window and answers 429 beyond it. A pull is a `GET` of a manifest that
 /// exists. A window begins with its first pull.

@@ -11,7 +11,7 @@ use futures::stream::BoxStream;
 use http::header::{ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, CONTENT_LENGTH, HeaderName, LOCATION, RANGE};
 use http::request::Parts;
 use http::uri::PathAndQuery;
-use http::{HeaderValue, Method, Response, StatusCode, Version};
+use http::{HeaderValue, Response, StatusCode, Version};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -27,13 +27,13 @@ use super::planned_expiry::Expiry;
 use super::rate::RateLimiter;
 use super::repositories::{Repositories, Repository};
 use super::requests::blob::{self, CdnOrigin};
+use super::requests::caller::Caller;
 use super::requests::project::{self, Located};
 use super::requests::route::{Origin, Route};
 use super::requests::token::{self, IssuedTokens};
 use super::requests::{auth, manifest, tags};
 use super::{Auth, Config, Effect, Protocol, RecordedRequest, Redirect};
 use crate::content::Content;
-use crate::registry::requests::caller::Caller;
 
 /// The page of a captive portal.
 const PORTAL: &str = "<!DOCTYPE html><html><head><title>Welcome</title></head><body><h1>Please accept the terms of use</h1></body></html>";
@@ -90,7 +90,7 @@ impl Server {
             rate_limiter: Mutex::new(config.rate_limit.clone().map(RateLimiter::new)),
             project: config.project.clone(),
             untyped_manifests: config.untyped_manifests,
-            counters: LiveCounters::new(),
+            counters: LiveCounters::default(),
             tokens: Arc::default(),
             bandwidth: Arc::new(bandwidth),
             releases: watch::Sender::new(0),
@@ -179,8 +179,7 @@ impl Server {
         }
         match (route, auth) {
             (Route::Token, Auth::Token(auth)) => {
-                let request = token::Request { headers: &head.headers, params, post: head.method == Method::POST };
-                token::answer(auth, &self.tokens, request, &|name| self.exists(name))
+                token::answer(auth, &self.tokens, head, params, &|name| self.exists(name))
             }
             (Route::Token, _) => Answer::text(StatusCode::NOT_FOUND, "not found"),
             _ => match auth::authenticate(auth, &self.tokens, &head.headers, self.scheme, route) {
@@ -242,9 +241,8 @@ impl Server {
             Route::Referrers { repository, digest } => {
                 in_repository(repository, &|found| tags::referrers(found, digest))
             }
-            Route::Cdn { digest, head } => {
-                let request = blob::Presigned { query, signature: self.cdn_origin().signature, head: *head };
-                request.answer(repositories.any_blob(digest), headers, plan.ignore_range)
+            Route::Cdn { digest, .. } => {
+                blob::presigned(repositories.any_blob(digest), head, self.cdn_origin().signature, plan.ignore_range)
             }
             Route::Unsupported { .. } => {
                 Answer::error(StatusCode::METHOD_NOT_ALLOWED, "UNSUPPORTED", "this registry is read-only")

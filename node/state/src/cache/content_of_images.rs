@@ -1,15 +1,14 @@
 //! Which content belongs to which images of a repository: from tags and indexes down to layers.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use roadstead_proto::cache::entry::TagEntry;
-use roadstead_proto::configuration::registry::{Link, Registry, UpstreamId};
-use roadstead_proto::configuration::rule::ImageRules;
+use roadstead_proto::configuration::registry::{GroupId, Link, UpstreamId};
+use roadstead_proto::configuration::rule::{ClientRules, ImageRules};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::image::tag_history::TagHistory;
 use roadstead_proto::metadata::row::Children;
-use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
 
 use crate::rows::{InvalidKey, pages};
@@ -26,24 +25,34 @@ const DELETED_MAX: usize = 1000;
 /// The number of manifests that are read in one table scan. Each references at most a few thousand digests.
 const MANIFESTS_AT_ONCE: usize = 100;
 
-/// Returns the rules that may protect images of `repository` from eviction. These are pins, which fix a tag to a
-/// digest, and cooldowns, which keep serving the old image until the new one has a minimum age. The result has one
-/// entry for each virtual registry that uses `upstream` and has such rules.
-pub(crate) fn keeping_rules(
-    registries: &[Registry],
-    links: &[Link],
-    upstream: UpstreamId,
-    repository: &RepositoryName,
-    now: Timestamp,
-) -> Vec<ImageRules> {
-    let word = repository.as_str().strip_prefix("library/").and_then(|word| word.parse().ok());
-    let of_registry = |registry: &Registry| {
-        let names = [repository].into_iter().chain(word.as_ref().filter(|_| registry.official_images));
-        let rules = names.fold(ImageRules::of_all_clients(&registry.rules, now), ImageRules::with_name);
-        let is_link = |link: &Link| (link.registry, link.upstream) == (registry.id, upstream);
-        (rules.may_keep_digests() && links.iter().any(is_link)).then_some(rules)
-    };
-    registries.iter().filter_map(of_registry).collect()
+/// The rules that may protect images from eviction: pins, and cooldowns, which serve an old image while a new one is held.
+pub(crate) struct KeepingRules(BTreeMap<(UpstreamId, GroupId), (String, ClientRules)>);
+
+impl KeepingRules {
+    /// Loads, for each upstream, the rules of the groups that use it, and the upstream's host for each of them.
+    pub(crate) fn load(context: &Context<'_>, links: &[Link]) -> Result<Self, ApplyError> {
+        let mut groups = read::groups(context.rows)?;
+        groups.retain(|group| !group.rules.is_empty());
+        let mut rules = BTreeMap::new();
+        for link in links.iter().filter(|_| !groups.is_empty()) {
+            let user = context.registry(link.registry)?.group;
+            if let Some(group) = groups.iter().find(|group| group.id == user) {
+                let host = context.upstream(link.upstream)?.naming_for(user).host();
+                rules.insert(
+                    (link.upstream, user),
+                    (host, ClientRules::of_all_clients(&group.rules, context.counters.now)),
+                );
+            }
+        }
+        Ok(Self(rules))
+    }
+
+    /// The pins and cooldowns of a repository, with one item for each group that has any.
+    pub(crate) fn of(&self, upstream: UpstreamId, repository: &RepositoryName) -> Vec<ImageRules> {
+        let of_upstream = self.0.range((upstream, GroupId(0))..=(upstream, GroupId(u64::MAX)));
+        let rules = of_upstream.map(|(_, (host, rules))| rules.of_image(&format!("{host}/{repository}")));
+        rules.filter(ImageRules::may_keep_digests).collect()
+    }
 }
 
 /// The tags and manifests of one repository.

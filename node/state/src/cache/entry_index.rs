@@ -23,8 +23,8 @@ use crate::{ApplyError, Context};
 /// The fields that determine where a cache entry is in the sorted list of its upstream's entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct IndexPosition {
-    epoch: Epoch,
-    created_at: Timestamp,
+    pub(super) epoch: Epoch,
+    pub(super) created_at: Timestamp,
 }
 
 impl From<&ContentAccess> for IndexPosition {
@@ -70,17 +70,6 @@ pub(super) fn entry_recorded(
         }
     }
     add(context, entry, row, now)
-}
-
-/// Removes the index row of an invalid cache entry. An entry becomes invalid when its upstream is changed or deleted,
-/// or when the upstream's cache is cleared.
-pub(super) fn remove_invalidated(
-    context: &mut Context<'_>,
-    entry: &EntryRef,
-    epoch: Epoch,
-    created_at: Timestamp,
-) -> Result<(), ApplyError> {
-    remove(context, entry, IndexPosition { epoch, created_at })
 }
 
 /// Replaces the row of a cache entry in the index of its upstream, and updates the counts. Used to move the entry to
@@ -136,11 +125,7 @@ pub(super) fn remove(context: &mut Context<'_>, entry: &EntryRef, position: Inde
     Ok(store(context.rows, Table::EntryCounts, &id_key(entry.upstream.0), &count)?)
 }
 
-pub(super) fn count(
-    context: &Context<'_>,
-    upstream: UpstreamId,
-    epoch: Epoch,
-) -> Result<Option<EntryCount>, ApplyError> {
+fn count(context: &Context<'_>, upstream: UpstreamId, epoch: Epoch) -> Result<Option<EntryCount>, ApplyError> {
     let counted: Option<EntryCount> = load(context.rows, Table::EntryCounts, &id_key(upstream.0))?;
     Ok(counted.filter(|counted| counted.epoch == epoch))
 }

@@ -3,14 +3,15 @@
 //!
 //! Invalidated entries are invisible at once. Their rows, and with them the references to stored objects, are removed in steps.
 
-use roadstead_proto::cache::entry::{ContentAccess, EntryRef};
+use roadstead_proto::cache::entry::ContentAccess;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::epoch::Epoch;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::Outcome;
 
-use super::{entry_index, remove_entries};
+use super::entry_index::{self, IndexPosition};
+use super::remove_entries;
 use crate::rows::{InvalidKey, load};
 use crate::table::{self, Table};
 use crate::{ApplyError, Context, read};
@@ -47,27 +48,22 @@ fn drop_group(
             break;
         }
         removed += 1;
-        let parsed = table::parse_indexed_key(key);
-        let (entry, created_at) = parsed.ok_or(InvalidKey(Table::Indexed))?;
+        let (entry, created_at) = table::parse_indexed_key(key).ok_or(InvalidKey(Table::Indexed))?;
         let is_removed = match &entry.reference {
             // An invalidated tag keeps its row until the upstream is deleted. The row records that this upstream has
             // served the tag, which prevents an upstream with a lower priority from taking over the name.
             Reference::Tag(_) => !exists,
-            Reference::Digest(_) => is_invalidated(context, &entry, epoch)?,
+            // A digest stays if it has been downloaded again since, which gives its row a later epoch.
+            Reference::Digest(digest) => {
+                let key = table::content_key(upstream, &entry.repository, digest);
+                let access: Option<ContentAccess> = load(context.rows, Table::ContentAccess, &key)?;
+                access.is_some_and(|access| access.upstream_epoch == epoch)
+            }
         };
         if is_removed {
             examined += remove_entries::remove(context, &entry, &[])?;
         }
-        entry_index::remove_invalidated(context, &entry, epoch, created_at)?;
+        entry_index::remove(context, &entry, IndexPosition { epoch, created_at })?;
     }
     Ok(Outcome::InvalidatedDropped { entries: removed, is_complete: false })
-}
-
-/// Whether the cached digest `entry` is still invalid, because its row dates from `epoch`, an invalidated generation of
-/// the upstream's cache. Returns `false` if the digest has been downloaded again since.
-fn is_invalidated(context: &Context<'_>, entry: &EntryRef, epoch: Epoch) -> Result<bool, ApplyError> {
-    let Reference::Digest(digest) = &entry.reference else { return Ok(false) };
-    let key = table::content_key(entry.upstream, &entry.repository, digest);
-    let access: Option<ContentAccess> = load(context.rows, Table::ContentAccess, &key)?;
-    Ok(access.is_some_and(|access| access.upstream_epoch == epoch))
 }

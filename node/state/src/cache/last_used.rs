@@ -16,7 +16,7 @@
 
 use std::collections::BTreeSet;
 
-use roadstead_proto::cache::entry::{EntryRef, TagEntry, Touch, Usage};
+use roadstead_proto::cache::entry::{EntryRef, TagEntry, Touch};
 use roadstead_proto::configuration::registry::{GroupId, RegionId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, Tag};
@@ -27,7 +27,7 @@ use roadstead_proto::time::Timestamp;
 use crate::rows::{load, store};
 use crate::stored::objects;
 use crate::table::{self, Table};
-use crate::{ApplyError, Context};
+use crate::{ApplyError, Context, read};
 
 /// When an image was used, in which region, and by which group (tenant).
 #[derive(Clone, Copy)]
@@ -76,7 +76,7 @@ pub(super) fn record_request(
     if !is_due(context, used, &manifest, &digest)? {
         return Ok(());
     }
-    record_image(context, used, manifest, digest, Recorded::AllContent, rows_left)
+    record_image(context, used, &manifest, digest, Recorded::AllContent, rows_left)
 }
 
 /// Whether the last recorded use of an image is so old that this use must be recorded. Two timestamps are checked: that
@@ -100,14 +100,8 @@ pub(super) fn record_fetched(
     digest: Digest,
 ) -> Result<(), ApplyError> {
     let mut rows_left = limits::LAST_USED_ROWS_PER_REPORT;
-    record_image(
-        context,
-        ImageUse { at: context.counters.now, region, group },
-        manifest.clone(),
-        digest,
-        Recorded::CachedContent,
-        &mut rows_left,
-    )
+    let used = ImageUse { at: context.counters.now, region, group };
+    record_image(context, used, manifest, digest, Recorded::CachedContent, &mut rows_left)
 }
 
 /// Selects the blobs and manifests of an image for which a use is recorded.
@@ -123,25 +117,25 @@ enum Recorded {
 fn record_image(
     context: &mut Context<'_>,
     used: ImageUse<'_>,
-    manifest: EntryRef,
+    manifest: &EntryRef,
     digest: Digest,
     content: Recorded,
     rows_left: &mut usize,
 ) -> Result<(), ApplyError> {
     let ImageUse { at, region, group } = used;
-    let mut pending = vec![(manifest, digest)];
-    while let Some((entry, digest)) = pending.pop() {
+    let mut pending = vec![digest];
+    while let Some(digest) = pending.pop() {
         if *rows_left == 0 {
             return Ok(());
         }
         *rows_left -= 1;
+        let entry = EntryRef { reference: Reference::Digest(digest), ..manifest.clone() };
         let is_recorded = used.previous(context, &entry)?.is_some_and(|recorded| recorded >= at);
         let used_here = objects::last_used(context, region, &digest)?;
         if is_recorded && used_here.is_none_or(|used| used >= at) {
             continue;
         }
-        let key = table::content_key(entry.upstream, &entry.repository, &digest);
-        if content == Recorded::AllContent || context.rows.get(Table::ContentAccess, &key)?.is_some() {
+        if content == Recorded::AllContent || read::has_entry(context.rows, &entry)? {
             record(context, &entry, at, group)?;
         }
         objects::record_use(context, region, &digest, at)?;
@@ -154,10 +148,7 @@ fn record_image(
                 named.push(row.digest);
             }
         }
-        pending.extend(named.into_iter().map(|digest| {
-            let reference = Reference::Digest(digest);
-            (EntryRef { reference, ..entry.clone() }, digest)
-        }));
+        pending.extend(named);
     }
     Ok(())
 }
@@ -184,7 +175,7 @@ pub(crate) fn is_used_without(
     if row(context, content)?.is_some_and(|row| row.at > used || !row.groups.is_subset(&groups)) {
         return Ok(true);
     }
-    let usage: Option<Usage> = load(context.rows, Table::Usage, &table::entry_key(content))?;
+    let usage = read::usage(context.rows, content)?;
     // A download of `content` shortly after the manifest's last use counts as part of the same pull. Only a later one
     // is an independent use.
     Ok(usage.is_some_and(|usage| usage.downloaded_at > used.after(limits::LAST_USED_INTERVAL)))
@@ -242,7 +233,7 @@ pub(crate) fn at(context: &Context<'_>, entry: &EntryRef, created_at: Timestamp)
         // per `LAST_USED_INTERVAL`. The interval is added, so that the entry never looks older than it is.
         _ => recorded.after(limits::LAST_USED_INTERVAL),
     };
-    let usage: Option<Usage> = load(context.rows, Table::Usage, &table::entry_key(entry))?;
+    let usage = read::usage(context.rows, entry)?;
     Ok(usage.map_or(recorded, |usage| usage.downloaded_at.max(recorded)))
 }
 

@@ -8,3 +8,4 @@ pub(crate) mod invalidated_entries;
 pub(crate) mod last_used;
 pub(crate) mod references;
 pub(crate) mod remove_entries;
+pub(crate) mod tags_and_routes;

@@ -1,13 +1,11 @@
 //! Tracks which repositories refer to a cached digest. When the last reference is removed, the stored objects of the
 //! digest are marked for deletion.
 
-use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::RepositoryName;
 
 use crate::cache::last_used;
-use crate::rows::{InvalidKey, Rows, RowsError};
 use crate::stored::objects;
 use crate::table::{self, Table};
 use crate::{ApplyError, Context, read};
@@ -35,7 +33,7 @@ pub(crate) fn remove(
     digest: &Digest,
 ) -> Result<(), ApplyError> {
     context.rows.delete(Table::References, &table::reference_key(digest, upstream, repository))?;
-    let other = of_digest(context.rows, digest, 1)?.pop();
+    let other = read::references(context.rows, digest, 1)?.pop();
     for (region, live) in read::locations(context.rows, digest)? {
         match &other {
             Some(other) if other.upstream == upstream => {}
@@ -56,7 +54,7 @@ pub(crate) fn remove(
 fn find_group(context: &mut Context<'_>, region: &RegionId, digest: &Digest) -> Result<(), ApplyError> {
     let Some(object) = objects::stored(context, region, digest)? else { return Ok(()) };
     let mut other = None;
-    for entry in of_digest(context.rows, digest, REFERENCES_EXAMINED)? {
+    for entry in read::references(context.rows, digest, REFERENCES_EXAMINED)? {
         let groups = last_used::groups(context, &entry)?;
         if groups.contains(&object.group) {
             return Ok(());
@@ -67,14 +65,4 @@ fn find_group(context: &mut Context<'_>, region: &RegionId, digest: &Digest) -> 
         objects::change_group(context, region, digest, object, group)?;
     }
     Ok(())
-}
-
-/// The cache entries that refer to a digest, one for each upstream and repository. Returns at most `limit`.
-pub(crate) fn of_digest(
-    rows: &(impl Rows + ?Sized),
-    digest: &Digest,
-    limit: usize,
-) -> Result<Vec<EntryRef>, RowsError> {
-    let rows = rows.scan(Table::References, &table::digest_prefix(digest), None, limit)?;
-    rows.iter().map(|(key, _)| Ok(table::entry_of_reference_key(key).ok_or(InvalidKey(Table::References))?)).collect()
 }

@@ -8,12 +8,12 @@ use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
 use roadstead_proto::metadata::row::{Children, Purge};
 
-use super::content_of_images::{self, RepositoryImages};
+use super::content_of_images::{self, KeepingRules, RepositoryImages};
 use super::entries::{digest_entry, is_image};
 use super::entry_index::{self, IndexPosition};
 use crate::cache::references;
 use crate::configuration::links;
-use crate::rows::{load, load_all, store};
+use crate::rows::{load, store};
 use crate::table::{self, Table};
 use crate::{ApplyError, Context};
 
@@ -26,6 +26,9 @@ pub(crate) fn remove(context: &mut Context<'_>, entry: &EntryRef, links: &[Link]
             let key = table::tag_key(entry.upstream, &entry.repository, tag);
             let before: Option<TagEntry> = load(context.rows, Table::Tags, &key)?;
             context.rows.delete(Table::Tags, &key)?;
+            for seen in before.iter().flat_map(|before| before.history.iter()) {
+                context.rows.delete(Table::Parents, &table::parent_key(&seen.digest, entry))?;
+            }
             remove_routes(context, entry, tag, links)?;
             before.as_ref().map(IndexPosition::from)
         }
@@ -53,8 +56,9 @@ pub(crate) fn remove(context: &mut Context<'_>, entry: &EntryRef, links: &[Link]
 fn remove_children(context: &mut Context<'_>, manifest: &EntryRef, key: &[u8]) -> Result<usize, ApplyError> {
     let Some(Children(children)) = load(context.rows, Table::Children, key)? else { return Ok(0) };
     for child in &children {
+        context.rows.delete(Table::Parents, &table::parent_key(child, manifest))?;
         let key = table::content_key(manifest.upstream, &manifest.repository, child);
-        if context.rows.get(Table::ContentAccess, &key)?.is_none() {
+        if !context.rows.contains(Table::ContentAccess, &key)? {
             context.rows.delete(Table::Descriptors, &key)?;
             context.rows.delete(Table::EntryUses, &table::entry_key(&digest_entry(manifest, *child)))?;
         }
@@ -98,8 +102,7 @@ fn steered_digest(context: &Context<'_>, entry: &EntryRef, links: &[Link]) -> Re
     let EntryRef { upstream, repository, reference: Reference::Tag(tag) } = entry else { return Ok(None) };
     let row: Option<TagEntry> = load(context.rows, Table::Tags, &table::tag_key(*upstream, repository, tag))?;
     let Some(row) = row.filter(|row| row.history.len() > 1) else { return Ok(None) };
-    let registries = load_all(context.rows, Table::Registries, &[])?;
-    let rules = content_of_images::keeping_rules(&registries, links, *upstream, repository, context.counters.now);
+    let rules = KeepingRules::load(context, links)?.of(*upstream, repository);
     let mut kept = rules.iter().flat_map(|rules| rules.kept_digests(&[(tag.clone(), row.history.clone())]));
     Ok(kept.any(|digest| row.history.iter().any(|seen| seen.digest == digest)).then_some(row.digest))
 }
@@ -111,7 +114,7 @@ fn remove_routes(context: &mut Context<'_>, entry: &EntryRef, tag: &Tag, links: 
         let tag_key = TagKey { registry: link.registry, repository: entry.repository.clone(), tag: tag.clone() };
         let key = table::route_key(&tag_key);
         let route: Option<Route> = load(context.rows, Table::Routes, &key)?;
-        if route.is_some_and(|route| route.upstream == entry.upstream) {
+        if route.is_some_and(|route| route.served == *entry) {
             context.rows.delete(Table::Routes, &key)?;
         }
     }

@@ -14,8 +14,7 @@ use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
 
 fn policy(context: &Context<'_>, group: GroupId) -> Result<CleanupPolicy, ApplyError> {
-    let policy: Option<CleanupPolicy> = load(context.rows, Table::CleanupPolicies, &id_key(group.0))?;
-    Ok(policy.ok_or(Refusal::NoCleanupPolicy(group))?)
+    Ok(load(context.rows, Table::CleanupPolicies, &id_key(group.0))?.ok_or(Refusal::NoCleanupPolicy(group))?)
 }
 
 fn store_policy(context: &mut Context<'_>, policy: &CleanupPolicy) -> Result<Outcome, ApplyError> {
@@ -34,8 +33,8 @@ pub(crate) fn create(
     group: GroupId,
     settings: CleanupSettings,
 ) -> Result<Outcome, ApplyError> {
-    context.check_group(group)?;
-    if context.rows.get(Table::CleanupPolicies, &id_key(group.0))?.is_some() {
+    context.group(group)?;
+    if context.rows.contains(Table::CleanupPolicies, &id_key(group.0))? {
         return Err(Refusal::HasCleanupPolicy(group).into());
     }
     let now = context.counters.now;

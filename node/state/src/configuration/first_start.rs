@@ -1,6 +1,7 @@
 //! Creates the initial configuration of a new cluster: one group, one virtual registry and its upstreams.
 
 use roadstead_proto::configuration::registry::{Group, GroupId, Registry, RegistryId};
+use roadstead_proto::configuration::rule::GroupRules;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Bootstrap;
 use roadstead_proto::metadata::outcome::Outcome;
@@ -21,7 +22,12 @@ pub(crate) fn bootstrap(context: &mut Context<'_>, bootstrap: &Bootstrap) -> Res
     let now = context.counters.now;
     context.counters.last_group += 1;
     context.counters.last_registry += 1;
-    let group = Group { id: GroupId(context.counters.last_group), path: bootstrap.group_path.clone(), created_at: now };
+    let group = Group {
+        id: GroupId(context.counters.last_group),
+        path: bootstrap.group_path.clone(),
+        rules: GroupRules::default(),
+        created_at: now,
+    };
     let id = RegistryId(context.counters.last_registry);
     let mut registry = Registry::new(id, group.id, bootstrap.registry_name.clone(), context.revision, now);
     registry.official_images = true;

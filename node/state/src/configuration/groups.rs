@@ -2,6 +2,7 @@
 
 use roadstead_proto::configuration::identity_provider::{ClaimRule, GitLabInstance};
 use roadstead_proto::configuration::registry::{Group, GroupId, GroupPath, GroupRef, Registry};
+use roadstead_proto::configuration::rule::GroupRules;
 use roadstead_proto::configuration::token::Token;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::metadata::outcome::Outcome;
@@ -35,14 +36,14 @@ pub(super) fn new(context: &mut Context<'_>, group: &GroupRef) -> Result<Group, 
         GroupRef::Id(id) => (*id, id.to_string()),
         GroupRef::Path(path) => {
             let mut free = GroupId(context.counters.last_group + 1);
-            while context.rows.get(Table::Groups, &id_key(free.0))?.is_some() {
+            while context.rows.contains(Table::Groups, &id_key(free.0))? {
                 free.0 += 1;
             }
             context.counters.last_group = free.0;
             (free, path.as_str().to_owned())
         }
     };
-    Ok(Group { id, path, created_at: context.counters.now })
+    Ok(Group { id, path, rules: GroupRules::default(), created_at: context.counters.now })
 }
 
 pub(crate) fn create(context: &mut Context<'_>, path: &GroupPath) -> Result<Outcome, ApplyError> {
@@ -58,10 +59,13 @@ pub(crate) fn create(context: &mut Context<'_>, path: &GroupPath) -> Result<Outc
 }
 
 pub(crate) fn delete(context: &mut Context<'_>, id: GroupId) -> Result<Outcome, ApplyError> {
-    context.check_group(id)?;
+    context.group(id)?;
     check_unused(context, id)?;
     for table in [Table::Groups, Table::CleanupPolicies] {
         context.rows.delete(table, &id_key(id.0))?;
+    }
+    for (pin, _) in context.rows.scan(Table::Pins, &id_key(id.0), None, usize::MAX)? {
+        context.rows.delete(Table::Pins, &pin)?;
     }
     // The counter is advanced so that the id of the deleted group is never assigned again. A new group with that id
     // could read the old group's audit records and usage statistics.

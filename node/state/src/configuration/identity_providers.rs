@@ -14,8 +14,7 @@ use crate::table::{self, Table, id_key};
 use crate::{ApplyError, Context};
 
 fn provider(context: &Context<'_>, id: IdentityProviderId) -> Result<IdentityProvider, ApplyError> {
-    let provider: Option<IdentityProvider> = load(context.rows, Table::IdentityProviders, &id_key(id.0))?;
-    Ok(provider.ok_or(Refusal::NoIdentityProvider(id))?)
+    Ok(load(context.rows, Table::IdentityProviders, &id_key(id.0))?.ok_or(Refusal::NoIdentityProvider(id))?)
 }
 
 pub(crate) fn put_provider(
@@ -82,7 +81,7 @@ pub(crate) fn put_rule(
 ) -> Result<Outcome, ApplyError> {
     let before = id.map(|id| rule(context, id)).transpose()?;
     provider(context, settings.provider)?;
-    context.check_group(settings.group)?;
+    context.group(settings.group)?;
     let others: Vec<ClaimRule> = load_all(context.rows, Table::ClaimRules, &[])?;
     let has_same_provider = |other: &&ClaimRule| other.settings.provider == settings.provider && Some(other.id) != id;
     if others.iter().filter(has_same_provider).count() >= at_most {
@@ -116,7 +115,7 @@ pub(crate) fn delete_rule(context: &mut Context<'_>, id: ClaimRuleId) -> Result<
 
 pub(crate) fn put_gitlab(context: &mut Context<'_>, url: &WebUrl, rules: &ProjectRules) -> Result<Outcome, ApplyError> {
     for rule in rules.as_slice() {
-        context.check_group(rule.group)?;
+        context.group(rule.group)?;
     }
     let before: Option<GitLabInstance> = load(context.rows, Table::GitLab, table::GITLAB_KEY)?;
     let admission =
@@ -130,7 +129,7 @@ pub(crate) fn put_gitlab(context: &mut Context<'_>, url: &WebUrl, rules: &Projec
 }
 
 pub(crate) fn delete_gitlab(context: &mut Context<'_>) -> Result<Outcome, ApplyError> {
-    if context.rows.get(Table::GitLab, table::GITLAB_KEY)?.is_some() {
+    if context.rows.contains(Table::GitLab, table::GITLAB_KEY)? {
         context.rows.delete(Table::GitLab, table::GITLAB_KEY)?;
         context.configuration_changed();
     }

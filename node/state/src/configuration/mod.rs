@@ -8,6 +8,7 @@ pub(crate) mod identity_providers;
 pub(crate) mod links;
 pub(crate) mod prefixes;
 pub(crate) mod registries;
+pub(crate) mod rules_and_pins;
 pub(crate) mod signing_keys;
 pub mod size_limit;
 pub(crate) mod tokens;

@@ -1,13 +1,13 @@
 //! Virtual registries.
 
-use roadstead_proto::configuration::registry::{Group, GroupId, GroupRef, Link, Registry, RegistryId, UpstreamId};
+use roadstead_proto::configuration::registry::{GroupId, GroupRef, Link, Registry, RegistryId, UpstreamId};
 use roadstead_proto::metadata::command::{CreateRegistry, UpdateRegistry};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::text::DisplayName;
 
-use super::{groups, links, prefixes, size_limit, upstreams};
-use crate::rows::{load, load_all, store};
+use super::{groups, links, prefixes, rules_and_pins, size_limit, upstreams};
+use crate::rows::{load_all, store};
 use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
 
@@ -29,7 +29,7 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateRegistry) -> Resu
         return Err(Refusal::TooManyRegistries(create.at_most).into());
     }
     let group = match existing {
-        Some(id) => group_row(context, id)?,
+        Some(id) => context.group(id)?,
         None => groups::new(context, &create.group)?,
     };
 
@@ -50,10 +50,6 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateRegistry) -> Resu
     Ok(Outcome::RegistryCreated { registry: id, group: group.id })
 }
 
-fn group_row(context: &Context<'_>, id: GroupId) -> Result<Group, ApplyError> {
-    Ok(load(context.rows, Table::Groups, &id_key(id.0))?.ok_or(Refusal::NoGroup(id))?)
-}
-
 fn of_group(context: &Context<'_>, group: GroupId) -> Result<Vec<Registry>, ApplyError> {
     let mut registries: Vec<Registry> = load_all(context.rows, Table::Registries, &[])?;
     registries.retain(|registry| registry.group == group);
@@ -67,11 +63,7 @@ fn check_name(others: &[Registry], name: &DisplayName) -> Result<(), ApplyError>
 
 pub(crate) fn update(context: &mut Context<'_>, update: &UpdateRegistry) -> Result<Outcome, ApplyError> {
     let before = context.registry(update.id)?;
-    if update.if_rules.as_ref().is_some_and(|expected| *expected != before.rules) {
-        return Err(Refusal::Changed.into());
-    }
     let mut registry = before.clone();
-    registry.rules = update.rules.clone().unwrap_or(registry.rules);
     if let Some(name) = &update.name {
         let mut others = of_group(context, registry.group)?;
         others.retain(|other| other.id != registry.id);
@@ -98,7 +90,7 @@ pub(crate) fn update(context: &mut Context<'_>, update: &UpdateRegistry) -> Resu
     }
     registry.official_images = update.official_images.unwrap_or(before.official_images);
     registry.chosen_prefix = update.prefix.clone().unwrap_or(registry.chosen_prefix);
-    let group = group_row(context, registry.group)?;
+    let group = context.group(registry.group)?;
     if update.prefix.is_some() || registry.name != before.name {
         registry.prefix = prefixes::choose(context, &group, &registry)?;
     }
@@ -114,6 +106,7 @@ pub(crate) fn update(context: &mut Context<'_>, update: &UpdateRegistry) -> Resu
     }
     size_limit::check(context, Some(registry.group), Some(&before), &registry)?;
     store(context.rows, Table::Registries, &id_key(registry.id.0), &registry)?;
+    rules_and_pins::rename_registry(context, registry.group, &before.name, Some(&registry.name))?;
     prefixes::claim(context, &group, &registry)?;
     context.configuration_changed();
     Ok(Outcome::Done)
@@ -129,6 +122,7 @@ pub(crate) fn delete(context: &mut Context<'_>, id: RegistryId) -> Result<Outcom
         context.rows.delete(Table::Upstreams, &id_key(upstream.0))?;
     }
     context.rows.delete(Table::Registries, &id_key(id.0))?;
+    rules_and_pins::rename_registry(context, registry.group, &registry.name, None)?;
     context.configuration_changed();
     Ok(Outcome::Done)
 }

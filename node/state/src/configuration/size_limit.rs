@@ -10,12 +10,13 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::wire::{Record, group_of_row};
 
 use crate::rows::{Rows, RowsError, pages};
-use crate::table::Table;
+use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
 
 /// The tables that make up the configuration.
-const TABLES: [Table; 11] = [
+const TABLES: [Table; 12] = [
     Table::Groups,
+    Table::Pins,
     Table::Registries,
     Table::Prefixes,
     Table::Upstreams,
@@ -38,7 +39,7 @@ const SCAN_SIZE: usize = 1000;
 /// The size of the configuration in bytes, when it is encoded as the message that gateways load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ConfigurationSize {
-    /// Size of the registries and upstreams of the queried group.
+    /// Size of the rules, pins, registries and upstreams of the queried group.
     pub group: u64,
     /// Size of the whole configuration.
     pub total: u64,
@@ -49,15 +50,19 @@ pub struct ConfigurationSize {
 ///
 /// # Errors
 /// If the rows cannot be read.
-pub fn configuration_size(rows: &(impl Rows + ?Sized), group: GroupId) -> Result<ConfigurationSize, RowsError> {
+pub fn configuration_size(rows: &dyn Rows, group: GroupId) -> Result<ConfigurationSize, RowsError> {
     let mut size = ConfigurationSize::default();
     for table in TABLES {
-        let is_per_group = matches!(table, Table::Registries | Table::Upstreams);
         for page in pages(rows, table, &[], None, SCAN_SIZE) {
-            for (_, row) in &page? {
+            for (key, row) in &page? {
                 let length = (row.len() + ROW_OVERHEAD) as u64;
                 size.total += length;
-                if is_per_group && group_of_row(row)? == group {
+                let is_of_group = match table {
+                    Table::Groups | Table::Pins => key.starts_with(&id_key(group.0)),
+                    Table::Registries | Table::Upstreams => group_of_row(row)? == group,
+                    _ => false,
+                };
+                if is_of_group {
                     size.group += length;
                 }
             }

@@ -19,14 +19,14 @@ use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
 
 pub(crate) fn create(context: &mut Context<'_>, create: &CreateToken) -> Result<Outcome, ApplyError> {
-    context.check_group(create.group)?;
+    context.group(create.group)?;
     let tokens: Vec<Token> = load_all(context.rows, Table::Tokens, &[])?;
     if tokens.iter().any(|token| token.group == create.group && token.name == create.name.as_str()) {
         return Err(Refusal::NameTaken.into());
     }
     // Tokens are looked up by their hash, so a hash must be unique. A former admin token is refused too, because it may
     // have been replaced after a leak.
-    let was_admin_token = context.rows.get(Table::AdminTokens, &create.hash.0)?.is_some();
+    let was_admin_token = context.rows.contains(Table::AdminTokens, &create.hash.0)?;
     if was_admin_token || tokens.iter().any(|token| token.hash == create.hash) {
         return Err(Refusal::TokenTaken.into());
     }
@@ -57,7 +57,7 @@ pub(crate) fn set_admin(context: &mut Context<'_>, hash: TokenHash) -> Result<Ou
     if current.is_some_and(|current| current.hash == hash) {
         return Ok(Outcome::Done);
     }
-    if context.rows.get(Table::AdminTokens, &hash.0)?.is_some() {
+    if context.rows.contains(Table::AdminTokens, &hash.0)? {
         return Err(Refusal::FormerAdminToken.into());
     }
     if tokens.iter().any(|token| token.hash == hash) {
@@ -75,7 +75,7 @@ pub(crate) fn set_admin(context: &mut Context<'_>, hash: TokenHash) -> Result<Ou
 
 pub(crate) fn revoke(context: &mut Context<'_>, id: TokenId) -> Result<Outcome, ApplyError> {
     let key = id_key(id.0);
-    if context.rows.get(Table::Tokens, &key)?.is_none() {
+    if !context.rows.contains(Table::Tokens, &key)? {
         return Err(Refusal::NoToken(id).into());
     }
     context.rows.delete(Table::Tokens, &key)?;
@@ -87,7 +87,7 @@ pub(crate) fn revoke(context: &mut Context<'_>, id: TokenId) -> Result<Outcome, 
 pub(crate) fn record_uses(context: &mut Context<'_>, uses: &[TokenUse]) -> Result<Outcome, ApplyError> {
     for TokenUse { token, used_at } in uses {
         let key = id_key(token.0);
-        if context.rows.get(Table::Tokens, &key)?.is_none() {
+        if !context.rows.contains(Table::Tokens, &key)? {
             continue;
         }
         let last_use: Option<LastUse> = load(context.rows, Table::TokenUses, &key)?;
@@ -103,7 +103,7 @@ pub(crate) fn record_uses(context: &mut Context<'_>, uses: &[TokenUse]) -> Resul
 
 /// Creates a token, or replaces the token with the same name in the same group. Names are unique only within a group.
 pub(crate) fn put(context: &mut Context<'_>, put: &PutToken) -> Result<Outcome, ApplyError> {
-    context.check_group(put.group)?;
+    context.group(put.group)?;
     let tokens: Vec<Token> = load_all(context.rows, Table::Tokens, &[])?;
     let existing = tokens.into_iter().find(|token| (token.group, &token.name) == (put.group, &put.name));
     let (id, created_at) = match existing {

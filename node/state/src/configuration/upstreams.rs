@@ -80,7 +80,7 @@ pub(crate) fn create_unlinked(
     group: GroupId,
     settings: &UpstreamSettings,
 ) -> Result<Outcome, ApplyError> {
-    context.check_group(group)?;
+    context.group(group)?;
     check_duplicates(context, group, None, settings)?;
     let upstream = insert(context, group, settings)?;
     context.configuration_changed();
@@ -128,7 +128,9 @@ pub(crate) fn update(
         || before.settings.policy() != settings.policy()
         || before.settings.shared_policy() != settings.shared_policy()
     {
-        invalidate_routes(context, id)?;
+        for registry in linked_to(context, id)? {
+            links::invalidate_routes(context, registry)?;
+        }
     }
     store(context.rows, Table::Upstreams, &id_key(id.0), &upstream)?;
     context.configuration_changed();
@@ -188,15 +190,6 @@ pub(crate) fn reseal(
 /// concurrent changes, so it must differ even for two changes within one millisecond.
 fn next_update_time(context: &Context<'_>, upstream: &Upstream) -> Timestamp {
     context.counters.now.max(Timestamp(upstream.updated_at.0.saturating_add(1)))
-}
-
-/// Makes every virtual registry that uses `upstream` forget which of its upstreams serves each tag. This is needed
-/// after the upstream's address, account or rules change, because it may then have other tags.
-fn invalidate_routes(context: &mut Context<'_>, upstream: UpstreamId) -> Result<(), ApplyError> {
-    for registry in linked_to(context, upstream)? {
-        links::invalidate_routes(context, registry)?;
-    }
-    Ok(())
 }
 
 /// The registries that use an upstream.

@@ -29,14 +29,12 @@ pub(super) async fn a_completion_records_tag_route_and_content<S: MetaStore + Le
 
     let Reference::Tag(name) = &entry.reference else { unreachable!("made from a tag") };
     let tag_key = TagKey { registry: RegistryId(1), repository: entry.repository.clone(), tag: name.clone() };
-    let view = store.tag(&tag_key, Consistency::Linearizable).await.expect("a response");
-    let route = view.route.expect("a route");
-    assert_eq!((route.upstream, route.routing), (UpstreamId(2), Revision(3)));
+    let route = store.route(&tag_key, Consistency::Linearizable).await.expect("a response").expect("a route");
+    assert_eq!((route.served.upstream, route.routing), (UpstreamId(2), Revision(3)));
     assert_eq!(route.not_here.iter().map(|absence| absence.upstream).collect::<Vec<_>>(), [UpstreamId(1)]);
-    assert_eq!(view.entry.as_ref().map(|entry| entry.digest), Some(digest()));
     let direct =
         store.tag_entry(UpstreamId(2), &entry.repository, name, Consistency::Linearizable).await.expect("a response");
-    assert_eq!(direct, view.entry);
+    assert_eq!(direct.map(|entry| entry.digest), Some(digest()));
 
     // If the client named the upstream itself, there was no upstream lookup, and no registry may get a route from it.
     let unrouted = tag(2, "unrouted");
@@ -48,7 +46,7 @@ pub(super) async fn a_completion_records_tag_route_and_content<S: MetaStore + Le
     store.complete(completion).await.expect("recorded");
     let Reference::Tag(name) = &unrouted.reference else { unreachable!("made from a tag") };
     let tag_key = TagKey { registry: RegistryId(1), repository: unrouted.repository.clone(), tag: name.clone() };
-    assert_eq!(store.tag(&tag_key, Consistency::Linearizable).await.expect("a response").route, None);
+    assert_eq!(store.route(&tag_key, Consistency::Linearizable).await.expect("a response"), None);
     let direct = store.tag_entry(UpstreamId(2), &unrouted.repository, name, Consistency::Linearizable).await;
     assert_eq!(direct.expect("a response").map(|entry| entry.digest), Some(digest()));
 
@@ -276,7 +274,7 @@ pub(super) async fn a_route_counts_negative_answers_and_is_removed_by_a_purge<S:
     let second = tag(2, "1.0");
     let Reference::Tag(name) = &second.reference else { unreachable!("made from a tag") };
     let tag_key = TagKey { registry: RegistryId(1), repository: second.repository.clone(), tag: name.clone() };
-    let route = async || store.tag(&tag_key, Consistency::Linearizable).await.expect("a response").route;
+    let route = async || store.route(&tag_key, Consistency::Linearizable).await.expect("a response");
     let not_here = async || {
         let absence = route().await.expect("a route").not_here[0];
         assert!(absence.asked_at > Timestamp(0));

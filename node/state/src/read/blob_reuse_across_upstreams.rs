@@ -17,11 +17,7 @@ const EXAMINED_MAX: usize = 32;
 ///
 /// The stored copy is reused without a download only in that case. Otherwise a user could add a malicious upstream that
 /// claims to have every digest, and read other users' private blobs.
-pub(super) fn could_download(
-    rows: &(impl Rows + ?Sized),
-    upstream: &Upstream,
-    digest: &Digest,
-) -> Result<bool, RowsError> {
+pub(super) fn could_download(rows: &dyn Rows, upstream: &Upstream, digest: &Digest) -> Result<bool, RowsError> {
     // The upstream's own repositories are checked first, because most shared layers are found there.
     if could_download_from(rows, upstream, upstream, digest)? {
         return Ok(true);
@@ -45,7 +41,7 @@ pub(super) fn could_download(
 }
 
 fn could_download_from(
-    rows: &(impl Rows + ?Sized),
+    rows: &dyn Rows,
     upstream: &Upstream,
     other: &Upstream,
     digest: &Digest,

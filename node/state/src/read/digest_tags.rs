@@ -1,90 +1,81 @@
-//! Finds the tags that have pointed to a manifest. A cooldown rule withholds a tag's new image until it has a minimum
-//! age, and this lookup lets the rule apply to pulls by digest too.
-//!
-//! The lookup scans the repository instead of using an index, because it is rare: it is needed only for manifests
-//! younger than the cooldown, and gateways cache the result.
+//! Finds the tags that have pointed to a manifest, so that a cooldown also holds for pulls by digest. The lookup is by
+//! key, and reads a bounded number of rows.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
 
 use roadstead_proto::cache::entry::{ContentAccess, TagEntry};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::image::tag_history::{DigestTag, DigestTags, SeenDigest};
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
+use roadstead_proto::image::tag_history::{DigestTag, DigestTags};
 use roadstead_proto::metadata::query::DigestTagsQuery;
-use roadstead_proto::metadata::row::Children;
 use roadstead_proto::wire::Record as _;
 
-use crate::rows::{InvalidKey, Rows, RowsError, load, pages};
+use crate::rows::{InvalidKey, Rows, RowsError, load};
 use crate::table::{self, Table};
 
-/// The search examines at most this many manifests of a repository, and this many tags. Tags beyond this limit are not
-/// found.
-const ROWS_MAX: usize = 20_000;
-/// The number of rows to read in one table scan. It is small, because the row of a manifest can list several thousand
-/// digests.
-const ROWS_AT_ONCE: usize = 100;
-/// The maximum number of tags in a response. The tags that were seen first are kept, because the caller checks whether
-/// any tag is old enough for a cooldown rule (a minimum age of images).
+/// The most tags in a response.
 const TAGS_MAX: usize = 100;
+/// The most indexes that are examined for one manifest.
+const INDEXES_MAX: usize = 32;
+/// The most tags of a repository that are read to find its newest ones.
+const SCANNED_MAX: usize = 5000;
 
 pub fn digest_tags(rows: &dyn Rows, query: &DigestTagsQuery) -> Result<DigestTags, RowsError> {
+    let repository = &query.repository;
     let mut tags = Vec::new();
-    for upstream in &query.upstreams {
-        let indexes = indexes_of(rows, *upstream, query)?;
-        for_each_row(rows, Table::Tags, &table::repository_prefix(*upstream, &query.repository), |key, value| {
-            let entry = table::entry_of_tag_key(key).ok_or(InvalidKey(Table::Tags))?;
-            let Some(tag) = entry.reference.tag().filter(|tag| tag.subject().is_none()) else { return Ok(()) };
-            let history = TagEntry::decode(value)?.history;
-            let earliest = history.iter().rev().min_by_key(|seen| seen.first_seen_at);
-            for seen in history.iter().filter(|seen| seen.digest == query.digest || indexes.contains(&seen.digest)) {
-                let SeenDigest { digest, first_seen_at } = *seen;
-                tags.push(DigestTag {
-                    tag: Some(tag.clone()),
-                    digest,
-                    first_seen_at,
-                    is_first: earliest == Some(seen),
-                });
+    for &upstream in &query.upstreams {
+        let Some(digest) = query.digest else {
+            tags.extend(newest_tags(rows, upstream, repository)?);
+            continue;
+        };
+        let parents = |digest: &Digest, kind: u8, limit: usize| {
+            let key = table::content_key(upstream, repository, digest);
+            let found = rows.scan(Table::Parents, &[&key[..], &[kind]].concat(), None, limit)?;
+            let parse =
+                |(row, _): &(Vec<u8>, _)| table::parent_of_key(row, key.len()).ok_or(InvalidKey(Table::Parents));
+            Ok::<Vec<Reference>, RowsError>(found.iter().map(parse).collect::<Result<_, _>>()?)
+        };
+        let indexes = parents(&digest, b'd', INDEXES_MAX)?;
+        for manifest in [&digest].into_iter().chain(indexes.iter().filter_map(Reference::digest)) {
+            let Some(room @ 1..) = TAGS_MAX.checked_sub(tags.len()) else { break };
+            let names = parents(manifest, b't', room)?;
+            for tag in names.iter().filter_map(Reference::tag) {
+                let entry: Option<TagEntry> = load(rows, Table::Tags, &table::tag_key(upstream, repository, tag))?;
+                tags.extend(entry.iter().flat_map(|entry| history(tag, entry)).find(|seen| seen.digest == *manifest));
             }
-            Ok(())
-        })?;
-        let tagged: BTreeSet<Digest> = tags.iter().map(|tag| tag.digest).collect();
-        for digest in indexes.difference(&tagged).copied() {
-            let key = table::content_key(*upstream, &query.repository, &digest);
-            let access: Option<ContentAccess> = load(rows, Table::ContentAccess, &key)?;
-            tags.extend(access.map(|access| DigestTag {
-                tag: None,
-                digest,
-                first_seen_at: access.created_at,
-                is_first: true,
-            }));
+            if names.is_empty() && *manifest != digest {
+                let key = table::content_key(upstream, repository, manifest);
+                let Some(ContentAccess { created_at, .. }) = load(rows, Table::ContentAccess, &key)? else { continue };
+                tags.push(DigestTag { tag: None, digest: *manifest, first_seen_at: created_at, is_first: true });
+            }
         }
     }
-    tags.sort_by_key(|tag| tag.first_seen_at);
-    tags.truncate(TAGS_MAX);
     Ok(DigestTags { tags })
 }
 
-/// The cached manifests, usually image indexes, that reference the queried digest.
-fn indexes_of(rows: &dyn Rows, upstream: UpstreamId, query: &DigestTagsQuery) -> Result<BTreeSet<Digest>, RowsError> {
-    let mut indexes = BTreeSet::new();
-    for_each_row(rows, Table::Children, &table::repository_prefix(upstream, &query.repository), |key, value| {
-        if Children::decode(value)?.0.contains(&query.digest) {
-            let entry = table::entry_of_content_key(key).ok_or(InvalidKey(Table::Children))?;
-            indexes.extend(entry.reference.digest());
-        }
-        Ok(())
-    })?;
-    Ok(indexes)
+/// The digests that a tag has pointed to, the current one first.
+fn history<'a>(tag: &'a Tag, entry: &'a TagEntry) -> impl Iterator<Item = DigestTag> {
+    let earliest = entry.history.iter().rev().min_by_key(|seen| seen.first_seen_at);
+    entry.history.iter().map(move |seen| DigestTag {
+        tag: tag.subject().is_none().then(|| tag.clone()),
+        digest: seen.digest,
+        first_seen_at: seen.first_seen_at,
+        is_first: earliest == Some(seen),
+    })
 }
 
-fn for_each_row(
+/// The histories of the tags that were first seen most recently. A strict cooldown leaves such tags out of tag lists.
+fn newest_tags(
     rows: &dyn Rows,
-    table: Table,
-    prefix: &[u8],
-    mut examine: impl FnMut(&[u8], &[u8]) -> Result<(), RowsError>,
-) -> Result<(), RowsError> {
-    for page in pages(rows, table, prefix, None, ROWS_AT_ONCE).take(ROWS_MAX / ROWS_AT_ONCE) {
-        page?.iter().try_for_each(|(key, value)| examine(key, value))?;
+    upstream: UpstreamId,
+    repository: &RepositoryName,
+) -> Result<Vec<DigestTag>, RowsError> {
+    let mut tags = Vec::new();
+    for (key, value) in rows.scan(Table::Tags, &table::repository_prefix(upstream, repository), None, SCANNED_MAX)? {
+        let name = table::entry_of_tag_key(&key).ok_or(InvalidKey(Table::Tags))?.reference;
+        tags.extend(name.tag().filter(|tag| tag.subject().is_none()).cloned().zip(Some(TagEntry::decode(&value)?)));
     }
-    Ok(())
+    tags.sort_by_cached_key(|(_, entry)| Reverse(entry.history.iter().map(|seen| seen.first_seen_at).min()));
+    Ok(tags.iter().take(TAGS_MAX).flat_map(|(tag, entry)| history(tag, entry)).collect())
 }

@@ -52,8 +52,8 @@ pub fn entries(rows: &dyn Rows, query: &EntryQuery) -> Result<EntryPage, RowsErr
         Some(count.filter(|count| count.epoch == upstream.epoch).map_or(0, |count| count.entries))
     };
     let mut entries = Vec::with_capacity(matches.page.len());
-    for (entry, kind) in matches.page {
-        entries.extend(cached(rows, &upstream, entry, kind)?);
+    for entry in matches.page {
+        entries.extend(cached(rows, &upstream, entry)?);
     }
     Ok(EntryPage {
         entries,
@@ -76,13 +76,8 @@ impl EntryFilter {
         self.search.is_some() || self.reserved
     }
 
-    /// Decodes a row into a cache entry and its kind. Returns `None` if the entry does not match this filter.
-    fn entry(
-        &self,
-        upstream: &Upstream,
-        key: &[u8],
-        value: &[u8],
-    ) -> Result<Option<(EntryRef, ContentKind)>, RowsError> {
+    /// Decodes a row into a cache entry. Returns `None` if the entry does not match this filter.
+    fn entry(&self, upstream: &Upstream, key: &[u8], value: &[u8]) -> Result<Option<EntryRef>, RowsError> {
         let (entry, kind) = if !self.reserved {
             let (entry, _) = table::parse_indexed_key(key).ok_or(InvalidKey(Table::Indexed))?;
             (entry, Indexed::decode(value)?.kind)
@@ -91,11 +86,12 @@ impl EntryFilter {
         } else {
             return Ok(None);
         };
-        Ok(self.finds(&entry, kind).then_some((entry, kind)))
+        Ok(self.finds(&entry, kind).then_some(entry))
     }
 
     fn finds(&self, entry: &EntryRef, kind: ContentKind) -> bool {
-        self.search.as_ref().is_none_or(|search| path_contains(entry, kind, search))
+        let path = || format!("/{}", entry.relative_path(kind)).to_ascii_lowercase();
+        self.search.as_deref().is_none_or(|search| path().contains(search))
     }
 
     /// How many rows to read in the next table scan. With a filter, it is always a full chunk. Without one, the scan
@@ -109,7 +105,7 @@ impl EntryFilter {
 
 #[derive(Default)]
 struct EntryMatches {
-    page: Vec<(EntryRef, ContentKind)>,
+    page: Vec<EntryRef>,
     /// Number of matching entries so far, on all pages.
     count: u64,
     /// Whether the whole list was examined.
@@ -194,40 +190,29 @@ fn find_in_repository(
                 };
                 let entry = entry.ok_or(InvalidKey(table))?;
                 if (epoch != upstream.epoch) == filter.reserved && filter.finds(&entry, kind) {
-                    found.push((created_at, entry, kind));
+                    found.push((created_at, entry));
                 }
             }
         }
     }
     if !filter.reserved {
         // Sorted like the entry index: newest first, and digests before tags.
-        found.sort_by_key(|(created_at, entry, _)| (Reverse(*created_at), entry.reference.tag().is_some()));
+        found.sort_by_key(|(created_at, entry)| (Reverse(*created_at), entry.reference.tag().is_some()));
     }
     let count = found.len() as u64;
     let page = found.into_iter().skip(usize::try_from(filter.skip).unwrap_or(usize::MAX)).take(filter.take);
     let is_cut = scanned >= limits::ENTRIES_SCAN_MAX;
-    Ok(EntryMatches { page: page.map(|(_, entry, kind)| (entry, kind)).collect(), count, is_all: !is_cut, is_cut })
-}
-
-fn path_contains(entry: &EntryRef, kind: ContentKind, search: &str) -> bool {
-    format!("/{}", entry.relative_path(kind)).to_ascii_lowercase().contains(search)
+    Ok(EntryMatches { page: page.map(|(_, entry)| entry).collect(), count, is_all: !is_cut, is_cut })
 }
 
 /// Looks up one cache entry. The result may be a tag that has been invalidated. Such a tag stays stored to reserve its
 /// name, so that an upstream with a lower priority cannot serve it.
 pub fn entry(rows: &dyn Rows, entry: &EntryRef) -> Result<Option<CachedEntry>, RowsError> {
     let Some(upstream) = upstream(rows, entry.upstream)? else { return Ok(None) };
-    // The last argument is the kind to report for a tag, which always points to a manifest. For a digest it is ignored,
-    // and the kind is read from the stored row.
-    cached(rows, &upstream, entry.clone(), ContentKind::Manifest)
+    cached(rows, &upstream, entry.clone())
 }
 
-fn cached(
-    rows: &dyn Rows,
-    upstream: &Upstream,
-    entry: EntryRef,
-    kind: ContentKind,
-) -> Result<Option<CachedEntry>, RowsError> {
+fn cached(rows: &dyn Rows, upstream: &Upstream, entry: EntryRef) -> Result<Option<CachedEntry>, RowsError> {
     let usage = single::usage(rows, &entry)?.unwrap_or_default();
     match &entry.reference {
         Reference::Digest(digest) => {
@@ -253,7 +238,7 @@ fn cached(
             let Some(tag) = tag_entry else { return Ok(None) };
             let access = single::content_access(rows, upstream, &entry.repository, &tag.digest)?;
             Ok(Some(CachedEntry {
-                kind,
+                kind: ContentKind::Manifest,
                 digest: tag.digest,
                 checked_at: tag.checked_at,
                 created_at: tag.created_at,

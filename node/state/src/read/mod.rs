@@ -12,9 +12,8 @@ pub mod statistics;
 pub use digest_tags::digest_tags;
 pub use entries::{entries, entry, entry_counts};
 pub use objects::{objects, storage, unknown_objects};
-pub use single::counters;
-pub use single::usage;
-pub(super) use single::{content_access, fetched, location, locations, upstream};
+pub(super) use single::{content_access, has_entry, is_live, location, locations, references, upstream};
+pub use single::{counters, usage};
 pub use statistics::statistics;
 
 use crate::rows::{InvalidKey, Rows, RowsError, load, load_all};
@@ -22,13 +21,26 @@ use crate::table::{self, Table, id_key};
 use roadstead_proto::cache::entry::{EntryRef, Route, TagEntry, TagKey};
 use roadstead_proto::cache::lease::{LeaseKey, SessionId};
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::registry::{GroupId, Link, UpstreamId};
+use roadstead_proto::configuration::registry::{Group, GroupId, Link, UpstreamId};
+use roadstead_proto::configuration::rule::{GroupRules, Rule};
 use roadstead_proto::configuration::token::Token;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
-use roadstead_proto::metadata::query::{ContentQuery, ContentView, TagView, TokenView, UpstreamContent};
+use roadstead_proto::metadata::query::{ContentQuery, ContentView, TokenView, UpstreamContent};
 use roadstead_proto::metadata::row::{LastUse, Lease, Purge, Session};
 use roadstead_proto::wire::Record;
+
+/// All groups, with their rules and pins.
+pub(crate) fn groups(rows: &dyn Rows) -> Result<Vec<Group>, RowsError> {
+    let mut groups: Vec<Group> = load_all(rows, Table::Groups, &[])?;
+    for group in &mut groups {
+        let pins: Vec<Rule> = load_all(rows, Table::Pins, &table::id_key(group.id.0))?;
+        if !pins.is_empty() {
+            group.rules = GroupRules::new([group.rules.to_vec(), pins].concat()).map_err(RowsError::new)?;
+        }
+    }
+    Ok(groups)
+}
 
 /// Reads the whole configuration. `revision` is the raft log index that `rows` reflects.
 pub fn configuration(rows: &dyn Rows, revision: Revision) -> Result<Configuration, RowsError> {
@@ -36,7 +48,7 @@ pub fn configuration(rows: &dyn Rows, revision: Revision) -> Result<Configuratio
     links.sort_by_key(|link| (link.registry, link.position));
     Ok(Configuration {
         revision,
-        groups: load_all(rows, Table::Groups, &[])?,
+        groups: groups(rows)?,
         registries: load_all(rows, Table::Registries, &[])?,
         prefixes: load_all(rows, Table::Prefixes, &[])?,
         upstreams: load_all(rows, Table::Upstreams, &[])?,
@@ -50,9 +62,9 @@ pub fn configuration(rows: &dyn Rows, revision: Revision) -> Result<Configuratio
     })
 }
 
-pub fn tag(rows: &dyn Rows, key: &TagKey) -> Result<TagView, RowsError> {
+pub fn route(rows: &dyn Rows, key: &TagKey) -> Result<Option<Route>, RowsError> {
     let Some(mut route) = load::<Route>(rows, Table::Routes, &table::route_key(key))? else {
-        return Ok(TagView::default());
+        return Ok(None);
     };
     for absence in std::mem::take(&mut route.not_here) {
         let reference = Reference::Tag(key.tag.clone());
@@ -64,8 +76,7 @@ pub fn tag(rows: &dyn Rows, key: &TagKey) -> Result<TagView, RowsError> {
             route.not_here.push(absence);
         }
     }
-    let entry = tag_entry(rows, route.upstream, &key.repository, &key.tag)?;
-    Ok(TagView { route: Some(route), entry })
+    Ok(Some(route))
 }
 
 /// Reads the stored row of a tag for one upstream, even if the upstream's cache has been cleared since. If the tag
@@ -114,7 +125,7 @@ pub fn tokens(rows: &dyn Rows, group: Option<GroupId>) -> Result<Vec<TokenView>,
 }
 
 /// The gateways that are registered in the cluster (their open sessions), ordered by session id.
-pub fn sessions(rows: &(impl Rows + ?Sized)) -> Result<Vec<(SessionId, Session)>, RowsError> {
+pub fn sessions(rows: &dyn Rows) -> Result<Vec<(SessionId, Session)>, RowsError> {
     rows.scan(Table::Sessions, &[], None, usize::MAX)?
         .iter()
         .map(|(key, value)| {
@@ -125,6 +136,6 @@ pub fn sessions(rows: &(impl Rows + ?Sized)) -> Result<Vec<(SessionId, Session)>
 }
 
 /// The lease that a gateway currently holds on the download `key`, if any.
-pub fn lease(rows: &(impl Rows + ?Sized), key: &LeaseKey) -> Result<Option<Lease>, RowsError> {
+pub fn lease(rows: &dyn Rows, key: &LeaseKey) -> Result<Option<Lease>, RowsError> {
     load(rows, Table::Leases, &table::lease_key(key))
 }

@@ -12,7 +12,7 @@ use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
 
 use super::single;
-use crate::rows::{InvalidKey, Rows, RowsError, load};
+use crate::rows::{InvalidKey, Row, Rows, RowsError, load};
 use crate::table::{self, Table};
 
 /// The maximum number of objects awaiting deletion that one response lists. A response is longer only if one raft
@@ -32,8 +32,7 @@ pub fn storage(rows: &dyn Rows, query: &StorageQuery) -> Result<StorageView, Row
     // reaches the end.
     let found = loop {
         let found = rows.scan(Table::RetiredObjects, &table::region_key(region), Some(&after), limit)?;
-        let revision =
-            |row: Option<&(Vec<u8>, Vec<u8>)>| table::parse_retired_key(&row?.0).map(|(revision, _)| revision);
+        let revision = |row: Option<&Row>| table::parse_retired_key(&row?.0).map(|(revision, _)| revision);
         if found.len() < limit || revision(found.first()) != revision(found.last()) {
             break found;
         }
@@ -46,9 +45,7 @@ pub fn storage(rows: &dyn Rows, query: &StorageQuery) -> Result<StorageView, Row
             let parsed = table::parse_retired_key(&key);
             let (revision, object) = parsed.ok_or(InvalidKey(Table::RetiredObjects))?;
             let RetiredObject { size, retired_at } = RetiredObject::decode(&value)?;
-            let live: Option<BlobLocation> =
-                load(rows, Table::Locations, &table::location_key(&object.digest, region))?;
-            let is_live = live.is_some_and(|live| live.key == object);
+            let is_live = single::is_live(rows, &object, region)?;
             Ok(Retired { revision, object, size, retired_at, is_live })
         })
         .collect::<Result<Vec<_>, RowsError>>()?;
@@ -64,7 +61,7 @@ pub fn objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, Row
     // The table has one row for each digest and region. The scan starts after the last row of the digest `query.after`.
     let after = query.after.as_ref().map(table::locations_end);
     let found = rows.scan(Table::Locations, &[], after.as_deref(), OBJECTS_PER_PAGE)?;
-    let parse = |(key, _): &(Vec<u8>, Vec<u8>)| table::parse_location_key(key).ok_or(InvalidKey(Table::Locations));
+    let parse = |(key, _): &Row| table::parse_location_key(key).ok_or(InvalidKey(Table::Locations));
     let positions = found.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
     // Each digest has one row per region. If the page is full, it may lack some rows of its last digest, so that digest
     // is left for the next page.
@@ -77,17 +74,15 @@ pub fn objects(rows: &dyn Rows, query: &ObjectsQuery) -> Result<ObjectsPage, Row
         }
         let Some(stored) = load(rows, Table::Objects, key)? else { continue };
         let location = BlobLocation::decode(value)?;
-        let references = rows.scan(Table::References, &table::digest_prefix(&digest), None, REFERENCES_MAX)?;
-        let mut repositories = Vec::with_capacity(references.len());
+        let mut references = Vec::new();
         let mut last_uses = Vec::new();
-        for (key, _) in references {
-            let entry = table::entry_of_reference_key(&key).ok_or(InvalidKey(Table::References))?;
+        for entry in single::references(rows, &digest, REFERENCES_MAX)? {
             if query.with_last_use {
                 last_uses.push(last_use(rows, &entry)?);
             }
-            repositories.push((entry.upstream, entry.repository));
+            references.push((entry.upstream, entry.repository));
         }
-        objects.push(ReferencedObject { object: location.key, stored, references: repositories, last_uses });
+        objects.push(ReferencedObject { object: location.key, stored, references, last_uses });
     }
     Ok(ObjectsPage { objects, next })
 }
@@ -110,8 +105,7 @@ fn last_use(rows: &dyn Rows, entry: &EntryRef) -> Result<Timestamp, RowsError> {
 pub fn unknown_objects(rows: &dyn Rows, region: &RegionId, objects: &[ObjectKey]) -> Result<Vec<ObjectKey>, RowsError> {
     let mut unknown = Vec::new();
     for object in objects {
-        let live: Option<BlobLocation> = load(rows, Table::Locations, &table::location_key(&object.digest, region))?;
-        if live.is_none_or(|live| live.key != *object) {
+        if !single::is_live(rows, object, region)? {
             unknown.push(*object);
         }
     }

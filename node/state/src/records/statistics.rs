@@ -70,7 +70,7 @@ fn key_within_limit(
     let upstream = if series.has_days() { 0 } else { labels.upstream };
     let overflow = Labels { group: labels.group, registry: labels.registry, upstream, ..Labels::default() };
     let table = if series.has_days() { Table::StatisticsByDay } else { Table::StatisticsByHalfHour };
-    if labels == overflow || context.rows.get(table, &key)?.is_some() {
+    if labels == overflow || context.rows.contains(table, &key)? {
         return Ok(key);
     }
 

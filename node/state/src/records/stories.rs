@@ -54,7 +54,7 @@ pub(crate) fn record(context: &mut Context<'_>, stories: &[Story]) -> Result<Out
         let at = if story.at.since(now) > CLOCK_TOLERANCE { now } else { story.at };
         let story = Story { at, ..story.clone() };
         let key = story_key(&story);
-        if context.rows.get(Table::Stories, &key)?.is_none() {
+        if !context.rows.contains(Table::Stories, &key)? {
             let value = story.encode();
             context.rows.put(Table::Stories, &key, &value)?;
             let series = series_key(&story);

@@ -222,7 +222,7 @@ impl EvictionOrder {
         let mut all = Vec::new();
         for (owner, _) in all_usage(context, region)? {
             // A deleted group has no age limit any more, so every other group's cleanup examines its objects too.
-            if owner == group || context.rows.get(Table::Groups, &table::id_key(owner.0))?.is_none() {
+            if owner == group || !context.rows.contains(Table::Groups, &table::id_key(owner.0))? {
                 all.extend([QueueKind::Unread, QueueKind::Regular].map(|kind| Queue::new(region, owner, kind)));
             }
         }
@@ -298,7 +298,7 @@ fn next_of(
         let (position, digest) = parse(&key)?;
         // The key was read ahead, and its row has been deleted since. Either the object was evicted together with its
         // manifest, or it was moved to the queue of another group.
-        if context.rows.get(Table::EvictionOrder, &[&*queue.prefix, &*key].concat())?.is_none() {
+        if !context.rows.contains(Table::EvictionOrder, &[&*queue.prefix, &*key].concat())? {
             queue.keys.pop_front();
             continue;
         }

@@ -64,10 +64,11 @@ pub(crate) fn record(
     }
     let now = context.counters.now;
     let location = BlobLocation { key: object, size: fetched.size, stored_at: now };
-    store(context.rows, Table::Locations, &table::location_key(&object.digest, region), &location)?;
+    let key = table::location_key(&object.digest, region);
+    store(context.rows, Table::Locations, &key, &location)?;
     let FetchedContent { size, kind, .. } = *fetched;
     let stored = StoredObject { size, kind, last_used: now, protected_position: None, group, is_unread };
-    store(context.rows, Table::Objects, &table::location_key(&object.digest, region), &stored)?;
+    store(context.rows, Table::Objects, &key, &stored)?;
     eviction_order_and_group_shares::replace(context, region, &object.digest, None, Some(&stored))?;
     change_usage(context, region, |usage| StoreUsage {
         live_objects: usage.live_objects + 1,
@@ -85,7 +86,7 @@ pub(crate) fn retire_unless_live(
     object: ObjectKey,
     size: u64,
 ) -> Result<(), ApplyError> {
-    if read::location(context.rows, &object.digest, region)?.is_some_and(|live| live.key == object) {
+    if read::is_live(context.rows, &object, region)? {
         return Ok(());
     }
     retire(context, region, object, size)
@@ -131,7 +132,7 @@ pub(crate) fn retire_live(context: &mut Context<'_>, region: &RegionId, live: &B
 
 fn retire(context: &mut Context<'_>, region: &RegionId, object: ObjectKey, size: u64) -> Result<(), ApplyError> {
     let key = table::retired_key(region, context.revision, &object);
-    if context.rows.get(Table::RetiredObjects, &key)?.is_some() {
+    if context.rows.contains(Table::RetiredObjects, &key)? {
         return Ok(());
     }
     store(context.rows, Table::RetiredObjects, &key, &RetiredObject { size, retired_at: context.counters.now })?;
@@ -179,7 +180,7 @@ pub(crate) fn record_use(
     at: Timestamp,
 ) -> Result<(), ApplyError> {
     match stored(context, region, digest)? {
-        Some(object) if at > object.last_used => move_to(context, region, digest, object, at),
+        Some(object) if at > object.last_used => replace(context, region, digest, object, moved_to(object, at)),
         _ => Ok(()),
     }
 }
@@ -205,16 +206,6 @@ pub(crate) fn record_download(
 }
 
 /// Changes the last use of an object, and with it the position in the eviction order.
-fn move_to(
-    context: &mut Context<'_>,
-    region: &RegionId,
-    digest: &Digest,
-    object: StoredObject,
-    last_used: Timestamp,
-) -> Result<(), ApplyError> {
-    replace(context, region, digest, object, moved_to(object, last_used))
-}
-
 fn moved_to(object: StoredObject, last_used: Timestamp) -> StoredObject {
     let protected_position = object.protected_position.map(|_| EvictionPosition::protected(last_used));
     StoredObject { last_used, protected_position, ..object }

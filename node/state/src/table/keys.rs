@@ -6,6 +6,7 @@ use roadstead_proto::cache::entry::{ContentKind, EntryRef, ObjectKey, TagKey};
 use roadstead_proto::cache::lease::{LeaseKey, SessionId};
 use roadstead_proto::cache::object::{EvictionPosition, StoredObject};
 use roadstead_proto::configuration::registry::{GroupId, RegionId, UpstreamId};
+use roadstead_proto::configuration::rule::{Rule, TagPattern};
 use roadstead_proto::configuration::upstream::Base;
 use roadstead_proto::epoch::{Epoch, FencingToken, Revision};
 use roadstead_proto::image::digest::{Algorithm, Digest};
@@ -70,12 +71,6 @@ pub fn location_key(digest: &Digest, region: &RegionId) -> Vec<u8> {
 /// The common prefix of all keys of a digest in `Table::Locations` and in `Table::References`.
 pub fn digest_prefix(digest: &Digest) -> Vec<u8> {
     Key::default().digest(digest).0
-}
-
-/// Parses the region from a `Table::Locations` key. `prefix` is the length of the digest at the start of the key.
-pub fn region_of_location_key(key: &[u8], prefix: usize) -> Option<RegionId> {
-    let text = key.get(prefix..)?.strip_suffix(&[0])?;
-    std::str::from_utf8(text).ok()?.parse().ok()
 }
 
 /// A key that sorts after all `Table::Locations` keys of a digest, because no region name contains the byte 255.
@@ -211,6 +206,21 @@ pub fn tag_key(upstream: UpstreamId, repository: &RepositoryName, tag: &Tag) -> 
 /// The common prefix of all `Table::Tags` and `Table::ContentAccess` keys of a repository at an upstream.
 pub fn repository_prefix(upstream: UpstreamId, repository: &RepositoryName) -> Vec<u8> {
     Key::default().id(upstream.0).text(repository.as_str()).0
+}
+
+/// Key of `Table::Pins`.
+pub fn pin_key(group: GroupId, pin: &Rule) -> Vec<u8> {
+    Key::default().id(group.0).text(pin.image.as_str()).text(pin.tag.as_ref().map_or("", TagPattern::as_str)).0
+}
+
+/// Key of `Table::Parents`: the tag or index `parent` leads to `manifest`.
+pub fn parent_key(manifest: &Digest, parent: &EntryRef) -> Vec<u8> {
+    Key(content_key(parent.upstream, &parent.repository, manifest)).reference(&parent.reference).0
+}
+
+/// Parses the tag or index from a [`parent_key`]. `prefix` is the length of the [`content_key`] at its start.
+pub fn parent_of_key(key: &[u8], prefix: usize) -> Option<Reference> {
+    Parts(key.get(prefix..)?).reference()
 }
 
 /// Key of `Table::Routes`.

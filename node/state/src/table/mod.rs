@@ -45,6 +45,8 @@
 //! | 40 | statistics by half hour | as in table 39 | `HalfHourCounts`; or `RowCount` | statistics |
 //! | 41 | missing signatures | upstream, repository, signature tag | `TagEntry` | completion |
 //! | 42 | prefixes | the prefix | `PrefixClaim` | configuration |
+//! | 43 | pins | group, full name, tag | `Rule` | configuration |
+//! | 44 | parents | upstream, repository, digest of a manifest, reference of a tag or index that leads to it | empty | completion |
 //!
 //! Key parts: ids are 8 bytes, big-endian. Texts end with a zero byte, which none of them can contain. A digest is one byte for
 //! the algorithm (1 SHA-256, 2 SHA-512) and the raw hash. A reference is `t` and a text, or `d` and a digest. So the rows of one
@@ -124,6 +126,8 @@ tables! {
     StatisticsByHalfHour = 40 "statistics by half hour",
     MissingSignatures = 41 "missing signatures",
     Prefixes = 42 "prefixes",
+    Pins = 43 "pins",
+    Parents = 44 "parents",
 }
 
 impl Table {

@@ -6,10 +6,9 @@ use roadstead_proto::cache::entry::{ContentKind, EntryRef, Touch};
 use roadstead_proto::cache::object::Evicted;
 use roadstead_proto::configuration::cleanup_policy::{Cadence, CleanupPolicy, CleanupSettings, KeepDays};
 use roadstead_proto::configuration::registry::{GroupId, RegionId, RegistryId, UpstreamId};
-use roadstead_proto::configuration::rule::RegistryRules;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::limits;
-use roadstead_proto::metadata::command::{Command, UpdateCleanupPolicy, UpdateRegistry};
+use roadstead_proto::metadata::command::{Command, UpdateCleanupPolicy};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
@@ -17,6 +16,7 @@ use roadstead_state::rows::{Rows as _, RowsMut as _};
 use roadstead_state::table::{self, Table};
 
 use crate::objects::digests;
+use crate::rules_and_pins::change_rules;
 use crate::world::{World, by_digest, tag};
 
 const GROUP: GroupId = GroupId(1);
@@ -97,12 +97,6 @@ impl World {
     fn touch(&mut self, group: GroupId, entry: &EntryRef, downloads: u64) {
         let touch = Touch { entry: entry.clone(), group, downloads, downloaded_at: self.now };
         self.propose(Command::RecordUsage { region: RegionId::default_region(), touches: vec![touch] }).unwrap();
-    }
-
-    fn set_rules(&mut self, rules: &[&str]) {
-        let rules = RegistryRules::new(rules.iter().map(|rule| rule.parse().unwrap()).collect()).unwrap();
-        let update = UpdateRegistry { rules: Some(rules), ..UpdateRegistry::of(RegistryId(1)) };
-        self.propose(Command::UpdateRegistry(update)).unwrap();
     }
 }
 
@@ -199,8 +193,8 @@ fn pinned_held_and_protected_images_stay() {
     }
     world.advance(DAY);
     world.pull_image(upstream, "held", b"newer manifest", b"newer layer");
-    let pin = format!("pin pinned:1.0 to {}", Digest::sha256(b"pinned manifest"));
-    world.set_rules(&[&pin, "cooldown held 30d"]);
+    let pin = format!("pin a.example/pinned:1.0 to {}", Digest::sha256(b"pinned manifest"));
+    world.propose(change_rules(GROUP, &[], &[&pin, "cooldown a.example/held 30d"], &[])).unwrap();
     let mut expected = world.live();
     expected.retain(|digest| !digests([b"plain manifest", b"plain layer"]).contains(digest));
     world.advance(5 * DAY);

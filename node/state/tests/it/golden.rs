@@ -17,9 +17,10 @@ use roadstead_proto::configuration::identity_provider::{
     Claim, ClaimRule, ClaimRuleSettings, Claims, GitLabInstance, IdentityProvider, Jwks, ProviderKind, ProviderSettings,
 };
 use roadstead_proto::configuration::registry::{
-    ClaimRuleId, GroupId, GroupRef, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId, UpstreamId,
+    ClaimRuleId, Group, GroupId, GroupRef, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId,
+    UpstreamId,
 };
-use roadstead_proto::configuration::rule::{Effect, RegistryRules, Rule, Rules};
+use roadstead_proto::configuration::rule::{Effect, GroupRules, Rule, Rules};
 use roadstead_proto::configuration::secret::SealedSecret;
 use roadstead_proto::configuration::token::{Role, SigningKey, TokenHash, TokenUse};
 use roadstead_proto::configuration::upstream::{CredentialId, UpstreamSettings};
@@ -160,6 +161,8 @@ fn keys() {
     let key = TagKey { registry: RegistryId(2), repository: repository.clone(), tag };
     assert_eq!(hex(&table::route_key(&key)), format!("{two}{name}312e3000"));
     assert_eq!(hex(&table::entry_key(&entry)), format!("{two}{name}74312e3000"));
+    assert_eq!(hex(&table::parent_key(&digest(), &entry)), format!("{two}{name}01<sha256>74312e3000"));
+    assert_eq!(hex(&table::pin_key(GroupId(2), &pin().parse().unwrap())), format!("{two}612e622f63006400"));
     let newest_first = format!("{two}0000000000000005fffffffffffffffc{name}74312e3000");
     assert_eq!(hex(&table::indexed_key(Epoch(5), Timestamp(3), &entry)), newest_first);
     assert_eq!(hex(&table::indexed_prefix(UpstreamId(2), Epoch(5))), newest_first[..32]);
@@ -200,8 +203,11 @@ fn rows() {
     };
     golden.add(&tag);
     let absence = Absence { upstream: UpstreamId(1), asked_at: Timestamp(3), times: 4 };
-    let route = Route { upstream: UpstreamId(2), not_here: vec![absence], routing: Revision(6) };
-    golden.add(&route);
+    let previous = Some(EntryRef { upstream: UpstreamId(3), ..tag_entry() });
+    golden.add(&Route { served: tag_entry(), previous, not_here: vec![absence], routing: Revision(6) });
+    let rules = group_rules(&["deny ** in a"]);
+    golden.add(&Group { id: GroupId(1), path: "b".to_owned(), rules, created_at: Timestamp(2) });
+    golden.add(&pin().parse::<Rule>().unwrap());
 }
 
 #[test]
@@ -326,10 +332,12 @@ fn rule() -> Rule {
     }
 }
 
-fn registry_rules() -> RegistryRules {
-    let texts =
-        [format!("pin a:b to {} from 1970-01-02 until 1970-01-03 for c", digest()), "cooldown a 3d strict".to_owned()];
-    RegistryRules::new(texts.iter().map(|text| text.parse().unwrap()).collect()).unwrap()
+fn group_rules(texts: &[&str]) -> GroupRules {
+    GroupRules::new(texts.iter().map(|text| text.parse().unwrap()).collect()).unwrap()
+}
+
+fn pin() -> String {
+    format!("pin a.b/c:d to {} until 1970-01-03", digest())
 }
 
 fn provider() -> ProviderSettings {
@@ -421,8 +429,6 @@ fn commands_of_the_management_api() {
     let update = |description| UpdateRegistry {
         prefix: Some("ci".parse().ok()),
         official_images: Some(true),
-        rules: Some(registry_rules()),
-        if_rules: Some(RegistryRules::default()),
         id: RegistryId(1),
         name: Some("n".parse().unwrap()),
         description,
@@ -455,6 +461,12 @@ fn commands_of_the_management_api() {
         Command::UpdateRegistry(update(Some(Some("d".parse().unwrap())))),
         Command::CreateGroup("a/b".parse().unwrap()),
         Command::DeleteGroup(GroupId(2)),
+        Command::ChangeRules {
+            group: GroupId(2),
+            rules: group_rules(&["cooldown ** 3d strict in a from 1970-01-02 until 1970-01-03 for b"]),
+            unpinned: group_rules(&[&pin()]),
+            if_rules: group_rules(&["deny **"]),
+        },
         Command::ReleasePrefix("old".parse().unwrap()),
         Command::DeleteRegistry(RegistryId(1)),
         Command::PurgeRegistry(RegistryId(1)),

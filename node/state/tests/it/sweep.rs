@@ -59,7 +59,8 @@ impl World {
         self.pull_manifest(&entry, name.as_bytes(), ContentKind::Manifest, &[b"a layer that is not pulled"]);
         let key = TagKey { registry, repository: entry.repository.clone(), tag: name.parse().unwrap() };
         let not_here = higher.iter().map(|&upstream| Absence { upstream, asked_at: self.now, times: 1 }).collect();
-        self.propose(Command::RecordRoute(key.clone(), Route { upstream, not_here, routing: self.revision })).unwrap();
+        let route = Route { served: entry.clone(), previous: None, not_here, routing: self.revision };
+        self.propose(Command::RecordRoute(key.clone(), route)).unwrap();
         self.count_download(entry);
         key
     }
@@ -125,7 +126,7 @@ fn a_purge_keeps_its_effects_without_its_row() {
     world.propose(Command::PurgeEntry(tag(higher, "app", "1"))).unwrap();
     world.sweep_after_days(8);
     assert_eq!(world.rows_in(Table::Purges), 0);
-    assert_eq!(read::tag(&world.rows, &key).unwrap().route.unwrap().not_here, []);
+    assert_eq!(read::route(&world.rows, &key).unwrap().unwrap().not_here, []);
 
     let upstream_epoch = world.upstream_row(upstream).epoch;
     let region = world.region();

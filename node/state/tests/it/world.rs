@@ -181,12 +181,28 @@ impl World {
 
     /// Records an entry as downloaded from its upstream, with a manifest that references `children`.
     pub(crate) fn pull_manifest(&mut self, entry: &EntryRef, content: &[u8], kind: ContentKind, children: &[&[u8]]) {
+        // A child has its real kind in the row of its own entry.
+        self.pull_with_children(entry, content, kind, children, ContentKind::Blob);
+    }
+
+    /// Records an entry as downloaded from its upstream, with an index of the manifests `platforms`.
+    pub(crate) fn pull_index(&mut self, entry: &EntryRef, content: &[u8], platforms: &[&[u8]]) {
+        self.pull_with_children(entry, content, ContentKind::Manifest, platforms, ContentKind::Manifest);
+    }
+
+    fn pull_with_children(
+        &mut self,
+        entry: &EntryRef,
+        content: &[u8],
+        kind: ContentKind,
+        children: &[&[u8]],
+        child_kind: ContentKind,
+    ) {
         let child = |content: &&[u8]| Descriptor {
             digest: Digest::sha256(content),
             size: content.len() as u64,
             media_type: MediaType::octet_stream(),
-            // The row of the entry itself has its real kind.
-            kind: ContentKind::Blob,
+            kind: child_kind,
         };
         let session = self.session();
         let key = LeaseKey::Manifest(entry.clone());

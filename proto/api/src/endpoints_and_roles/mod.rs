@@ -121,7 +121,7 @@ pub enum ParameterLocation {
 }
 
 /// The requested page of a list.
-#[derive(Debug, Clone, Copy, JsonSchema)]
+#[derive(JsonSchema)]
 pub struct PageFields {
     /// Page number, from 1.
     pub page: Option<i64>,

@@ -78,10 +78,12 @@ pub const REPLACE_RULES: Endpoint<u64, RuleList, Vec<Rule>> =
     Endpoint::put("RU2", "/api/v1/upstreams/{id}/rules", "Replace the rules of an upstream");
 pub const TRY_RULE: Endpoint<u64, RuleTrialQuery, RuleTrial> =
     Endpoint::get("RU3", "/api/v1/upstreams/{id}/rules/trial", "Show what a rule would have refused");
-pub const CHANGE_REGISTRY_RULES: Endpoint<u64, RuleChange, Vec<Rule>> =
-    Endpoint::patch("RU4", "/api/v1/registries/{id}/rules", "Add and remove rules of a virtual registry");
-pub const TRY_REGISTRY_RULE: Endpoint<u64, RuleTrialQuery, RuleTrial> =
-    Endpoint::get("RU5", "/api/v1/registries/{id}/rules/trial", "Show which pulls a rule would have applied to");
+pub const LIST_GROUP_RULES: Endpoint<GroupName, (), Vec<Rule>> =
+    Endpoint::get("RU6", "/api/v1/groups/{id}/rules", "List the rules and pins of a group");
+pub const CHANGE_GROUP_RULES: Endpoint<GroupName, RuleChange, Vec<Rule>> =
+    Endpoint::patch("RU4", "/api/v1/groups/{id}/rules", "Add, remove or replace the rules and pins of a group");
+pub const TRY_GROUP_RULE: Endpoint<GroupName, RuleTrialQuery, RuleTrial> =
+    Endpoint::get("RU5", "/api/v1/groups/{id}/rules/trial", "Complete and check a rule, and show whom it would hit");
 
 // Tokens and keys.
 

@@ -1,5 +1,7 @@
 use std::collections::HashSet;
 
+use roadstead_proto::configuration::rule as domain;
+use roadstead_proto::text::counted;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -113,6 +115,8 @@ pub struct ReplaceableImage {
     pub upstream_id: u64,
     /// The repository of the pulled image.
     pub image: String,
+    /// The full name of the pulled image. Only the repository if the registry no longer uses the upstream.
+    pub name: String,
     /// The tag; null for pulls by digest.
     pub tag: Option<String>,
     /// The hardened image to use instead.
@@ -139,11 +143,20 @@ pub struct Counterpart {
     pub upstream_id: u64,
     /// The repository of the hardened image.
     pub image: String,
+    /// The full name of the hardened image.
+    pub name: String,
     /// The tag of the hardened image.
     pub tag: String,
     /// Whether the hardened image is a newer version than the pulled one, because its upstream lacks the requested
     /// version.
     pub is_newer: bool,
+}
+
+impl Counterpart {
+    /// The full name with the tag.
+    pub fn tagged(&self) -> String {
+        format!("{}:{}", self.name, self.tag)
+    }
 }
 
 /// The pulls of one image by one client identity (principal), such as a token or a CI job.
@@ -179,7 +192,7 @@ pub struct AppliedRule {
 /// A request to test a new rule against past pulls, without adding it.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct RuleTrialQuery {
-    /// The rule that would be added, as text.
+    /// The rule that would be added, as text. For a group, it may have short names such as `python`.
     #[schemars(extend("examples" = ["deny library/python"]))]
     pub rule: String,
     /// How many days of past pulls are examined, up to today. Default: 28.
@@ -188,12 +201,16 @@ pub struct RuleTrialQuery {
 }
 
 /// The result of testing a new rule against past pulls. For an upstream, it counts the pulls that the rule would have
-/// refused. For a virtual registry, it counts those that the rule would have applied to.
+/// refused. For a group, it counts those that the rule would have applied to.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RuleTrial {
+    /// The rule as text. For a group, its names are completed to full names.
+    pub rule: String,
+    /// Signs of a mistake, such as a replacement that does not exist. Commands and forms ask for a confirmation.
+    pub doubts: Vec<String>,
     /// How many days of past pulls were examined.
     pub days: u64,
-    /// All pulls from the upstream or the virtual registry in the examined days, whether or not the rule matches them.
+    /// All pulls from the upstream or by the group in the examined days, whether or not the rule matches them.
     pub upstream_pulls: u64,
     /// The number of pulls that the tested rule would have refused or applied to.
     pub pulls: u64,
@@ -219,7 +236,7 @@ pub struct RuleTrial {
 pub struct DeniedImage {
     /// The group that owns the virtual registries that the image was pulled from.
     pub group_id: u64,
-    /// The repository of the pulled image.
+    /// The full name of the pulled image.
     pub image: String,
     /// The tag; null for pulls by digest.
     pub tag: Option<String>,
@@ -228,9 +245,16 @@ pub struct DeniedImage {
 }
 
 impl RuleTrial {
-    /// The result of testing a rule against past pulls, as one sentence without its full stop. `counted` formats a
-    /// number with its noun, such as "3 days".
-    pub fn summary(&self, effect: Effect, counted: impl Fn(u64, &str) -> String) -> String {
+    /// The tried rule with the full names that the server has found.
+    pub fn completed(&self, tried: domain::Rule) -> domain::Rule {
+        match self.rule.parse::<domain::Rule>() {
+            Ok(full) => domain::Rule { image: full.image, instead: full.instead.or(tried.instead), ..tried },
+            Err(_) => tried,
+        }
+    }
+
+    /// The result of testing a rule against past pulls, as one sentence without its full stop.
+    pub fn summary(&self, effect: Effect) -> String {
         let verb = match effect {
             Effect::Deny => "refused",
             Effect::Replace => "replaced the image in",

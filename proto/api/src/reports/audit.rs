@@ -71,6 +71,9 @@ pub struct PullLine {
     pub method: String,
     /// The requested repository; `*` if pulls from several repositories were merged into this record.
     pub image: String,
+    /// The full name of the image. Absent if its upstream is unknown, as for most failed pulls.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// The requested tag or digest; `*` if pulls of several were merged into this record.
     pub reference: String,
     /// The digest in the response.
@@ -105,7 +108,7 @@ pub struct PullLine {
 }
 
 /// The details of a change in an audit record.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct ChangeLine {
     /// The action, such as `upstream.update`.
     pub action: String,

@@ -1,6 +1,7 @@
 //! Turns audit records into readable rows, one for each pull or configuration change. The web interface, its CSV export
 //! and `roadstead audit` show the same rows.
 
+use roadstead_proto::image_reference::with_reference;
 use roadstead_proto::limits;
 
 use super::audit::{ChangeLine, FieldChange, HIDDEN, PullLine, Record, RecordBody, RuleChanges};
@@ -16,6 +17,11 @@ pub struct AuditRow {
 }
 
 impl PullLine {
+    /// The full name of the image, or its repository if the upstream is unknown.
+    pub fn shown_name(&self) -> &str {
+        self.name.as_ref().unwrap_or(&self.image)
+    }
+
     fn has_failed(&self) -> bool {
         self.status >= 400 || self.error.is_some()
     }
@@ -116,13 +122,12 @@ impl AuditRow {
         let [verb, name, rest] = match &self.first().body {
             RecordBody::Change(change) => change_phrase(change),
             RecordBody::Pull(pull) if pull.operation == "blob" => {
-                ["tried to pull a layer of".to_owned(), pull.image.clone(), String::new()]
+                ["tried to pull a layer of".to_owned(), pull.shown_name().to_owned(), String::new()]
             }
             RecordBody::Pull(pull) => {
                 let done = if self.pulls().all(|pull| pull.method == "HEAD") { "checked" } else { "pulled" };
                 let verb = if pull.has_failed() { "tried to pull" } else { done };
-                let separator = if pull.reference.contains(':') { '@' } else { ':' };
-                [verb.to_owned(), format!("{}{separator}{}", pull.image, pull.reference), String::new()]
+                [verb.to_owned(), with_reference(pull.shown_name(), &pull.reference), String::new()]
             }
         };
         let times = self.first().count.filter(|count| *count > 1).map(|count| format!(" {count} times"));
@@ -165,8 +170,6 @@ impl AuditRow {
                 (401 | 403, _) => "denied".to_owned(),
                 (status, _) if pull.has_failed() => format!("{status}, failed"),
                 (_, Some(pull)) => format!("from {}", pull.upstream.as_deref().unwrap_or("an upstream")),
-                // The text names the upstream, because audit records store image names without a host. Without the
-                // upstream, a reader could not tell `dhi.io/python` from Docker Hub's `python`.
                 (_, None) if let Some(upstream) = &pull.upstream => format!("from the cache of {upstream}"),
                 (_, None) => "from the cache".to_owned(),
             },

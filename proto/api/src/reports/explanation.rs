@@ -1,9 +1,10 @@
+use roadstead_proto::image_reference::with_reference;
 use roadstead_proto::limits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::story::{Step, Story};
-use crate::{Role, Rule, Time, UpstreamFailure};
+use crate::{Effect, Role, Rule, Time, UpstreamFailure};
 
 /// The predicted outcome of a pull.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -14,6 +15,8 @@ pub struct Explanation {
     pub image: String,
     /// The repository that a pull gets. It differs from the requested one if a rule replaces the image.
     pub repository: String,
+    /// The full name of that repository, at the upstream that has it or is asked first.
+    pub name: String,
     /// The tag or digest.
     pub reference: String,
     #[serde(flatten)]
@@ -59,11 +62,28 @@ pub struct Explanation {
     pub deletion: Option<Deletion>,
 }
 
-/// What the rules of the registry do to a pull.
+impl Explanation {
+    /// The full name of the requested image, with its tag or digest. A name that may still mean the images of several
+    /// upstreams is returned as it was given. That includes a single word, which may fall back to an official image.
+    pub fn requested(&self) -> String {
+        let is_cached = self.upstreams.iter().any(|one| one.cached && one.verdict == Verdict::Allowed);
+        let is_certain =
+            (is_cached && self.refused.is_none()) || (self.upstreams.len() == 1 && self.repository.contains('/'));
+        let name = if is_certain { with_reference(&self.name, &self.reference) } else { self.image.clone() };
+        self.by_rules.replaces.clone().unwrap_or(name)
+    }
+
+    /// The rule that pins the tag, if there is one.
+    pub fn pin(&self) -> Option<&Rule> {
+        self.by_rules.selected_by.as_ref().map(|one| &one.rule).filter(|rule| rule.effect == Effect::Pin)
+    }
+}
+
+/// What the rules of the group do to a pull.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RuleOutcome {
-    /// The requested image, if a rule replaces it.
+    /// The full name and tag of the requested image, if a rule replaces it.
     pub replaces: Option<String>,
     /// The rule that selects the tag's digest: a pin, or a cooldown (which delays new digests); null without such a
     /// rule.

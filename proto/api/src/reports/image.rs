@@ -12,10 +12,10 @@ pub const IMAGE_USE_DAYS: u32 = 30;
 pub struct ImageQuery {
     /// Filter by group.
     pub group_id: Option<GroupName>,
-    /// Filter by repository (exact match).
+    /// Filter by full name or by repository (exact match).
     #[schemars(length(max = limits::REPOSITORY_NAME_MAX))]
     pub image: Option<String>,
-    /// Filter by repository (substring match).
+    /// Filter by repository (substring match). A text with `.` or `:` may also match the host in the full name.
     #[schemars(length(max = limits::REPOSITORY_NAME_MAX))]
     pub search: Option<String>,
     /// Filter by the digest of a manifest, or by its beginning. Without an algorithm, `sha256:` is assumed.
@@ -38,7 +38,7 @@ pub struct Images {
     pub total_images: u64,
     /// The size of all images in bytes. A layer or manifest that several images share counts once.
     pub total_bytes: u64,
-    /// If `search` matches nothing, a repository whose name differs by one typing error; otherwise null.
+    /// If `search` matches nothing, the full name of a repository that differs by one typing error; otherwise null.
     pub similar: Option<String>,
     /// False if a size limit was reached, so that some images or pull counts are missing.
     pub is_complete: bool,
@@ -66,13 +66,13 @@ pub struct ImageCounts {
 pub struct Image {
     /// The name of the repository, such as `library/alpine`.
     pub image: String,
-    /// The name to pull the image by. It begins with the upstream's host if a pull would not find the image otherwise.
-    pub pulled_as: String,
+    /// The full name, such as `docker.io/library/alpine`.
+    pub name: String,
     /// The ID of the upstream that the image comes from.
     pub upstream_id: u64,
     /// The name of the upstream.
     pub upstream_name: String,
-    /// The first virtual registry that uses the upstream; null if the caller sees none.
+    /// The first virtual registry that uses the upstream, preferably of its own group; null if the caller sees none.
     pub registry_id: Option<u64>,
     /// The size of the repository's cached manifests, configurations and layers, in bytes.
     pub bytes: u64,
@@ -101,7 +101,7 @@ pub struct Image {
 /// Names a repository.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct ImageDetailsQuery {
-    /// The name of the repository, exactly as the list of cached images shows it.
+    /// The full name of the image. A repository without a host is looked up at all upstreams of the registry.
     #[schemars(length(max = limits::REPOSITORY_NAME_MAX), extend("examples" = ["library/alpine"]))]
     pub image: String,
 }
@@ -135,7 +135,7 @@ pub struct ImageTag {
     pub fresh_until: Option<Time>,
     /// The number of pulls of the tag in the last 30 days.
     pub pulls: u64,
-    /// The hardened image to use instead, as `[host/]repository:tag`; null if none is known.
+    /// The hardened image to use instead, as its full name with a tag; null if none is known.
     pub counterpart: Option<String>,
 }
 
@@ -152,7 +152,7 @@ pub struct TeamPulls {
 /// The image to delete from the cache of an upstream.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct ImagePurgeFields {
-    /// The name of the repository, exactly as the list of cached images shows it.
+    /// The repository at the upstream, as in the field `image` of the list of cached images.
     #[schemars(length(max = limits::REPOSITORY_NAME_MAX), extend("examples" = ["library/alpine"]))]
     pub image: String,
     /// Deletes only this tag or digest. Default: the whole repository.

@@ -35,6 +35,8 @@ pub struct StorageUse {
     pub upstream_id: Option<u64>,
     /// The repository; null unless the report is grouped by image.
     pub image: Option<String>,
+    /// The full name of that repository.
+    pub name: Option<String>,
     /// Number of manifests, configurations and layers.
     pub objects: u64,
     /// The total size of the manifests, configurations and layers, in bytes.

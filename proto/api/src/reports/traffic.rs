@@ -198,6 +198,13 @@ pub struct ManifestDownloads {
     pub manifest_downloads: u64,
 }
 
+impl ManifestDownloads {
+    /// The name of the account, or what the row sums up if it has none.
+    pub fn account(&self) -> &str {
+        self.principal.as_deref().unwrap_or(if self.group_id.is_some() { "other accounts" } else { "other groups" })
+    }
+}
+
 /// The pulls that each rule has refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Refusals {

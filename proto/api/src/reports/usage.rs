@@ -23,6 +23,8 @@ pub struct Usage {
     pub upstream_id: Option<u64>,
     /// The repository of the pulled image.
     pub image: Option<String>,
+    /// The full name of the pulled image. Only the repository if the registry no longer uses the upstream.
+    pub name: Option<String>,
     /// The tag. Null in a sum over all tags, and for pulls by digest.
     pub tag: Option<String>,
     /// Who pulled, such as `token:ci`, `job:group/project` or `anonymous`.
@@ -52,8 +54,8 @@ pub struct AuditQuery {
     pub registry_id: Option<u64>,
     /// Filter by upstream.
     pub upstream_id: Option<u64>,
-    /// Filter by image. A text with `*` is a wildcard pattern. A text with `:` must match the end of the full name. Any
-    /// other text matches as a substring.
+    /// Filter by image. A text with `*` is a wildcard pattern. A text with `:` must match the end of the name. Any
+    /// other text matches as a substring. A host at its start is ignored.
     #[schemars(length(max = limits::PATTERN_MAX))]
     pub image: Option<String>,
     /// Filter by principal, such as `token:ci` (substring match), or by a whole team, such as `team:shop`.
@@ -78,8 +80,8 @@ pub struct UsageQuery {
     pub to: Option<String>,
     /// Filter by registry.
     pub registry_id: Option<u64>,
-    /// Filter by image. A text with `*` is a wildcard pattern. A text with `:` must match the end of the full name. Any
-    /// other text matches as a substring.
+    /// Filter by image. A text with `*` is a wildcard pattern. A text with `:` must match the end of the name. Any
+    /// other text matches as a substring. A host at its start is ignored.
     #[schemars(length(max = limits::PATTERN_MAX))]
     pub image: Option<String>,
     /// Filter by group.
@@ -116,7 +118,8 @@ names! {
 }
 
 impl Usage {
-    /// Converts a row of statistics. `has_day` is false if the row is a sum over several days.
+    /// Converts a row of statistics. `has_day` is false if the row is a sum over several days. The caller fills in
+    /// `name`.
     pub fn new(row: StatisticsRow, has_day: bool) -> Self {
         let counts = row.counts();
         let label = |text: String| Some(text).filter(|text| !text.is_empty());
@@ -124,6 +127,7 @@ impl Usage {
             day: has_day.then(|| Day::of(Timestamp(row.start)).to_string()),
             registry_id: row.registry,
             upstream_id: row.upstream,
+            name: None,
             image: label(row.repository),
             tag: label(row.tag),
             principal: label(row.account),

@@ -19,6 +19,8 @@ pub struct KnownRegistry {
     pub credentials: Option<[&'static str; 3]>,
     /// The label of the form field for `auth_as`, which names the cloud role or service account to act as.
     pub acts_as: Option<&'static str>,
+    /// Whether names must have the host. Strangers can register names at public registries, so only Docker Hub is
+    /// asked for names without one.
     pub host_only: bool,
     /// Whether the registry serves hardened images. Such registries require an account.
     pub hardened: bool,
@@ -26,7 +28,7 @@ pub struct KnownRegistry {
 
 const fn public(name: &'static str, label: &'static str, url: &'static str) -> KnownRegistry {
     let auth = AuthMethod::Password;
-    KnownRegistry { name, label, url, auth, credentials: None, acts_as: None, host_only: false, hardened: false }
+    KnownRegistry { name, label, url, auth, credentials: None, acts_as: None, host_only: true, hardened: false }
 }
 
 const PRIVATE: &str = "Only for private images.";
@@ -36,6 +38,7 @@ const OR_MACHINE: &str = "Empty: the identity of the gateway’s machine or pod.
 pub const KNOWN_REGISTRIES: &[KnownRegistry] = &[
     KnownRegistry {
         credentials: Some(["Docker ID", "Access token", "Optional. An account has a higher pull limit."]),
+        host_only: false,
         ..public("docker-hub", "Docker Hub", "https://registry-1.docker.io")
     },
     public("mcr", "Microsoft (mcr.microsoft.com)", "https://mcr.microsoft.com"),
@@ -45,13 +48,9 @@ pub const KNOWN_REGISTRIES: &[KnownRegistry] = &[
     },
     KnownRegistry {
         credentials: Some(["GitHub user", "Token with read:packages", PRIVATE]),
-        host_only: true,
         ..public("ghcr", "GitHub (ghcr.io)", "https://ghcr.io")
     },
-    KnownRegistry {
-        host_only: true,
-        ..public("kubernetes", "Kubernetes (registry.k8s.io)", "https://registry.k8s.io")
-    },
+    public("kubernetes", "Kubernetes (registry.k8s.io)", "https://registry.k8s.io"),
     KnownRegistry {
         credentials: Some(["Docker ID", "Access token", "dhi.io answers only with a Docker account."]),
         hardened: true,

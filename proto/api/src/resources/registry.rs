@@ -1,7 +1,6 @@
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::prefix::Prefix;
 use roadstead_proto::configuration::registry::{self as domain, RegistryId};
-use roadstead_proto::configuration::rule::RegistryRules;
 use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::limits;
 use roadstead_proto::text::shell_word;
@@ -9,7 +8,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::rule::Rule;
 use crate::Time;
 use crate::schema::LINE;
 use crate::spec::{self, FieldError, Spec};
@@ -56,8 +54,6 @@ pub struct FullRegistry {
     pub prefix: Option<String>,
     /// Whether a one-word name such as `alpine` falls back to `library/alpine` at Docker Hub, if no upstream has it.
     pub official_images: bool,
-    /// The rules of the registry itself. Its upstreams may have further rules.
-    pub rules: Vec<Rule>,
     /// The path between host and repository name in an image reference.
     pub pull_prefix: String,
     /// The registry hosts that this virtual registry mirrors, as clients name them in the `?ns=` query parameter.
@@ -103,8 +99,6 @@ pub struct FullRegistryFields {
     /// Whether a one-word name such as `alpine` falls back to `library/alpine` at Docker Hub, if no upstream has it.
     /// With this fallback, a missing hardened image goes unnoticed.
     pub official_images: Option<bool>,
-    /// At most 128 rules that deny, replace, pin or hold images, or warn of them. The most specific one that matches decides.
-    pub rules: Option<Vec<Rule>>,
     /// Confirms that clients without a token may pull from upstreams of other groups, if the registry uses any. Only for admins.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub open_shared_upstreams: Option<bool>,
@@ -115,10 +109,6 @@ impl FullRegistryFields {
     /// name.
     pub fn parsed_prefix(&self) -> Result<Option<Option<Prefix>>, FieldError> {
         self.prefix.as_deref().map(Prefix::optional).transpose().map_err(spec::invalid("prefix"))
-    }
-
-    pub fn parsed_rules(&self) -> Result<Option<RegistryRules>, FieldError> {
-        self.rules.as_deref().map(Rule::parse_for_registry).transpose().map_err(spec::invalid("rules"))
     }
 }
 
@@ -157,7 +147,6 @@ impl Spec for RegistrySpec {
             "anonymous_pull": self.access.anonymous_pull.unwrap_or_default(),
             "prefix": self.access.parsed_prefix()?.flatten().as_ref().map(Prefix::as_str),
             "official_images": self.access.official_images.unwrap_or_default(),
-            "rules": Rule::of_registry(&self.access.parsed_rules()?.unwrap_or_default()),
         }))
     }
 }
@@ -188,7 +177,7 @@ impl From<&domain::Registry> for Registry {
 impl RegistryUpstream {
     /// The upstreams of a registry, by position.
     pub fn list(configuration: &Configuration, registry: RegistryId) -> Vec<Self> {
-        let links = configuration.links.iter().filter(|link| link.registry == registry);
+        let links = configuration.links_of(registry);
         links.map(|link| Self { id: link.id.0, position: link.position, upstream_id: link.upstream.0 }).collect()
     }
 }
@@ -202,10 +191,8 @@ pub const WITHOUT_PATH: &str = ", and the path names no registry";
 /// The error message for an image name with a registry host, if no upstream of the virtual registry serves that host.
 pub fn unknown_host(host: &Namespace, registry: u64) -> String {
     let word = shell_word(host);
-    // The message suggests a command that adds an upstream. For a well-known registry, the command has suitable
-    // defaults. For any other, it needs `--host-only`, or the new upstream would also be asked for image names without
-    // a host.
-    let option = if super::KnownRegistry::find(host.as_str()).is_some() { "" } else { " --host-only true" };
+    // An upstream that is not public joins the search for names without a host, unless it is `--host-only`.
+    let option = if host.is_public() { "" } else { " --host-only true" };
     format!(
         "{UNKNOWN_NAMESPACE}{host}: add it with `roadstead upstream add {word} --registry {registry}{option}`, or mark a \
          mirror of it with `--stands-for {word}`"

@@ -1,19 +1,20 @@
 use std::fmt;
 
 use roadstead_proto::configuration::rule as domain;
-use roadstead_proto::limits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use crate::Time;
+use crate::spec::{self, FieldError, Spec};
 
-/// A rule that decides how pulls of certain images are handled. Rules of a registry may use all fields. Rules of an
+/// A rule that decides how pulls of certain images are handled. Rules of a group may use all fields. Rules of an
 /// upstream can only allow or deny, and cannot name teams or dates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Rule {
     /// What the rule does to a matching pull.
     pub effect: Effect,
-    /// A pattern of repository names, such as `library/*`; `**` also matches slashes.
+    /// A pattern of images; `**` also matches slashes. For a group it has the host, as in `docker.io/library/*`.
     pub image: String,
     /// A pattern of tags; null matches all tags and digests.
     pub tag: Option<String>,
@@ -25,6 +26,9 @@ pub struct Rule {
     /// `anonymous`. Default: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub teams: Option<Vec<String>>,
+    /// The name of the only virtual registry in which the rule holds. Default: all registries of the group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub registry: Option<String>,
     /// A date or a time in UTC, such as `2027-01-15`. Before it, the rule only warns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
@@ -45,7 +49,7 @@ pub struct Rule {
 names! {
     /// The effect of a rule.
     Effect from domain::Effect {
-        /// Allows pulls. In the rules of a registry, this only makes an exception to other rules.
+        /// Allows pulls. In the rules of a group, this only makes an exception to other rules.
         Allow = "allow",
         /// Denies pulls.
         Deny = "deny",
@@ -53,7 +57,7 @@ names! {
         Warn = "warn",
         /// Serves the image in the rule's `instead` field in place of the requested tag.
         Replace = "replace",
-        /// Always serves the rule's `digest` for the tag.
+        /// Serves the rule's `digest` for the tag, to all clients of the group.
         Pin = "pin",
         /// Delays new digests of a tag: serves the newest digest that has been known for at least the rule's `delay`.
         Cooldown = "cooldown",
@@ -62,14 +66,34 @@ names! {
     }
 }
 
-/// Changes some rules of a registry in one step, and keeps the others.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+/// The rules of a group, as files and Terraform declare them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RulesSpec {
+    /// All rules of the group: at most 128, and any number of pins. Pins and releases that the list omits are kept.
+    pub rules: Option<Vec<Rule>>,
+}
+
+impl Spec for RulesSpec {
+    fn example() -> Value {
+        json!({})
+    }
+
+    fn stored(&self) -> Result<Value, FieldError> {
+        let rules = Rule::parse_for_group(self.rules.as_deref().unwrap_or_default()).map_err(spec::invalid("rules"))?;
+        Ok(json!({ "rules": Rule::of_group(&rules) }))
+    }
+}
+
+/// Changes the rules of a group in one step.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RuleChange {
-    /// Rules to add. A new rule replaces an existing one that decides the same question for the same images, teams and
-    /// start date.
+    #[serde(flatten)]
+    pub declared: RulesSpec,
+    /// Rules to add. A new rule replaces an existing one that decides the same question for the same images, teams,
+    /// registry and start date.
     #[serde(default)]
     pub add: Vec<Rule>,
-    /// Rules to remove, as text: `deny library/python for shop`.
+    /// Rules to remove, as text: `deny quay.io/** for shop`.
     #[serde(default)]
     pub remove: Vec<String>,
 }
@@ -93,6 +117,7 @@ impl From<&domain::Rule> for Rule {
             instead: rule.instead.as_ref().map(ToString::to_string),
             reason: rule.reason.as_ref().map(ToString::to_string),
             teams: (!rule.teams.is_empty()).then(|| rule.teams.iter().map(|team| team.as_str().to_owned()).collect()),
+            registry: rule.registry.clone(),
             from: rule.from.map(domain::time_text),
             until: rule.until.map(domain::time_text),
             digest: rule.digest.as_ref().map(ToString::to_string),
@@ -108,8 +133,8 @@ impl Rule {
         rules.as_slice().iter().map(Self::from).collect()
     }
 
-    /// All rules of a registry, in order.
-    pub fn of_registry(rules: &domain::RegistryRules) -> Vec<Self> {
+    /// All rules and pins of a group, in order.
+    pub fn of_group(rules: &domain::GroupRules) -> Vec<Self> {
         rules.to_vec().iter().map(Self::from).collect()
     }
 
@@ -118,19 +143,15 @@ impl Rule {
     /// # Errors
     /// The reason, such as `are more than 50` or `rule 2: image can't be blank`.
     pub fn parse(rules: &[Self]) -> Result<domain::Rules, domain::RulesError> {
-        domain::Rules::new(Self::parse_each(rules, limits::RULES_MAX)?)
+        domain::Rules::new(Self::parse_each(rules)?)
     }
 
-    /// Validates the rules of a virtual registry.
-    pub fn parse_for_registry(rules: &[Self]) -> Result<domain::RegistryRules, domain::RulesError> {
-        domain::RegistryRules::new(Self::parse_each(rules, limits::REGISTRY_RULES_MAX)?)
+    /// Validates the rules and pins of a group.
+    pub fn parse_for_group(rules: &[Self]) -> Result<domain::GroupRules, domain::RulesError> {
+        domain::GroupRules::new(Self::parse_each(rules)?)
     }
 
-    fn parse_each(rules: &[Self], most: usize) -> Result<Vec<domain::Rule>, domain::RulesError> {
-        // The number is checked first, so that a list that is too long is not parsed.
-        if rules.len() > most {
-            return Err(domain::RulesError::TooMany(most));
-        }
+    fn parse_each(rules: &[Self]) -> Result<Vec<domain::Rule>, domain::RulesError> {
         let parse =
             |(number, rule): (usize, &Self)| rule.to_domain().map_err(|why| domain::RulesError::Rule(number, why));
         (1..).zip(rules).map(parse).collect()
@@ -141,9 +162,20 @@ impl Rule {
         let texts = [&self.tag, &self.instead, &self.reason, &self.from, &self.until, &self.digest, &self.delay];
         let [tag, instead, reason, from, until, digest, delay] = texts.map(|text| text.as_deref().unwrap_or_default());
         let teams = self.teams.iter().flatten().map(String::as_str).collect();
-        let strict = self.strict.unwrap_or_default();
-        let fields =
-            domain::RuleFields { image: &self.image, tag, instead, reason, teams, from, until, digest, delay, strict };
+        let (registry, strict) = (self.registry.as_deref().unwrap_or_default(), self.strict.unwrap_or_default());
+        let fields = domain::RuleFields {
+            image: &self.image,
+            tag,
+            instead,
+            reason,
+            teams,
+            registry,
+            from,
+            until,
+            digest,
+            delay,
+            strict,
+        };
         domain::Rule::parse(self.effect.into(), &fields)
     }
 
@@ -153,16 +185,11 @@ impl Rule {
         rules.iter().find(|rule| rule.to_domain().is_ok_and(|rule| rule.has_subject_of(new)))
     }
 
-    /// Whether this rule must be kept although a configuration file does not list it. `declared` holds the rules of
-    /// that file.
-    ///
-    /// Operators add `pin` and `release` rules by hand during an incident, and the next run of `roadstead apply` or
-    /// Terraform must not remove them. So such a rule is kept unless a rule in `declared` replaces it.
+    /// Whether the rule stays when a file that does not list it is applied. Operators add pins and releases by hand
+    /// during an incident, and the next run of `roadstead apply` or Terraform must not remove them.
     pub fn is_manual_beside(&self, declared: &[Self]) -> bool {
-        let Some(rule) = self.to_domain().ok().filter(|_| matches!(self.effect, Effect::Pin | Effect::Release)) else {
-            return false;
-        };
-        declared.iter().all(|other| other.to_domain().is_ok_and(|other| !other.has_subject_of(&rule)))
+        matches!(self.effect, Effect::Pin | Effect::Release)
+            && self.to_domain().is_ok_and(|rule| Self::displaced(declared, &rule).is_none())
     }
 }
 
@@ -176,6 +203,6 @@ impl fmt::Display for Rule {
     }
 }
 
-/// The prefix that marks a rule of a virtual registry in the statistics of refused pulls. Rules of an upstream are
+/// The prefix that marks a rule of a group in the statistics of refused pulls. Rules of an upstream are
 /// recorded without it.
-pub const REFUSED_BY_REGISTRY: &str = "of the registry: ";
+pub const REFUSED_BY_GROUP: &str = "of the group: ";

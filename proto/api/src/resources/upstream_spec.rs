@@ -12,6 +12,7 @@ use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::rule::OwnedImages;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::Role;
+use roadstead_proto::configuration::upstream::is_public_or_cloud;
 use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings, UpstreamUrl};
 use roadstead_proto::epoch::Epoch;
 use roadstead_proto::image::namespace::Namespace;
@@ -22,7 +23,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::{AuthFields, FullRegistry, FullUpstream, GroupName, OnError, OnNotFound, Rule};
+use super::{AuthFields, FullUpstream, GroupName, OnError, OnNotFound, Rule};
 use crate::schema::LINE;
 use crate::spec::{self, FieldError, Spec, invalid};
 
@@ -81,7 +82,8 @@ pub struct UpstreamSpec {
     /// The registry that it is a mirror of, such as `docker.io`. An empty text removes it.
     #[schemars(length(max = limits::NAME_MAX))]
     pub stands_for: Option<String>,
-    /// Whether it is asked only by pulls that name its host, such as `PREFIX/ghcr.io/org/app`. Default: false.
+    /// Whether it is asked only by pulls that name its host, such as `PREFIX/ghcr.io/org/app`. Default: true for a new
+    /// upstream at a well-known public registry other than Docker Hub, else false.
     pub host_only: Option<bool>,
     /// A host on another domain that may get the credentials as its token endpoint. An empty text removes it. Unless an admin sets
     /// it, a new one removes the stored credentials, as a new address does.
@@ -183,40 +185,21 @@ impl UpstreamSpec {
         })
     }
 
-    /// Checks for a conflict if this upstream were added to `registry`: an existing upstream may already serve the same
-    /// registry host, and would keep getting all pulls that name that host.
-    pub fn host_conflict<'a>(&self, registry: &FullRegistry, all: &'a [FullUpstream]) -> Option<HostConflict<'a>> {
-        let group = registry.common.group_id;
-        let is_linked =
-            |one: &&FullUpstream| registry.registry_upstreams.iter().any(|link| link.upstream_id == one.common.id);
-        let new = match self.duplicate_in(all, group) {
-            Some(existing) if is_linked(&existing) => return None,
-            Some(existing) => existing.naming()?,
-            None => serde_json::from_value::<FullUpstream>(self.stored().ok()?).ok()?.naming()?,
-        };
-        // Ranks an upstream for a registry host in the same way as the gateway. The best match is the host that the
-        // upstream mirrors (`stands_for`), followed by the upstream's name, and then its URL. The gateway ranks
-        // upstreams of other groups last, so the code below ignores them.
-        let rank = |one: &UpstreamSettings, host: &Namespace| {
-            let hosts = [one.stands_for.clone(), Namespace::host(&one.name).ok(), one.url.namespace()];
-            hosts.iter().position(|own| own.as_ref().is_some_and(|own| own.is_same_registry(host)))
-        };
-        let linked = registry
-            .registry_upstreams
-            .iter()
-            .filter_map(|link| all.iter().find(|one| one.common.id == link.upstream_id));
-        let own = linked.filter(|one| one.common.group_id == group);
-        let keeper = |host: &Namespace| {
-            let ranked = own.clone().filter_map(|one| Some((rank(&one.naming()?, host)?, one)));
-            let (best, upstream) = ranked.min_by_key(|(rank, _)| *rank)?;
-            (best <= rank(&new, host)?).then_some(upstream)
-        };
-        let host = new.namespaces().next()?;
-        Some(HostConflict {
-            upstream: keeper(&host)?,
-            is_never_asked: new.needs_host() && new.namespaces().all(|host| keeper(&host).is_some()),
-            host: if host.is_docker_hub() { Namespace::docker_hub() } else { host },
-        })
+    /// The settings that decide which names the new upstream is asked for. `None` if the fields are invalid.
+    pub fn naming(&self) -> Option<UpstreamSettings> {
+        serde_json::from_value::<FullUpstream>(self.stored().ok()?).ok()?.naming()
+    }
+
+    /// Keeps a new public registry out of the search in order, unless `host_only` says otherwise.
+    #[must_use]
+    pub fn with_default_host_only(mut self) -> Self {
+        if self
+            .naming()
+            .is_some_and(|new| !new.is_docker_hub() && new.namespaces().any(|host| is_public_or_cloud(&host)))
+        {
+            self.host_only.get_or_insert(true);
+        }
+        self
     }
 
     /// The names of the settings that would be lost if the upstream `existing` were reused instead of creating this
@@ -234,17 +217,6 @@ impl UpstreamSpec {
     pub fn from_values(values: Map<String, Value>) -> Result<Self, serde_json::Error> {
         serde_json::from_value(values.into())
     }
-}
-
-/// A conflict when an upstream is added: the virtual registry already has an upstream for the same registry host.
-#[derive(Debug)]
-pub struct HostConflict<'a> {
-    pub host: Namespace,
-    /// The existing upstream, which would continue to serve all image names that begin with `host`.
-    pub upstream: &'a FullUpstream,
-    /// Whether the new upstream would never be used. This happens if it is restricted to image names with certain
-    /// hosts, and existing upstreams take precedence for all of those hosts.
-    pub is_never_asked: bool,
 }
 
 impl Spec for UpstreamSpec {

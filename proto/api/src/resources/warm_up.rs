@@ -65,12 +65,14 @@ pub struct WarmUpFailure {
 
 /// A progress report for an image that is downloaded ahead of pulls. The response has one report per line. The last
 /// report of an image has either its `digest` and all bytes stored, or an `error`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WarmedImage {
     /// The image, as requested.
     pub image: String,
     /// The repository that the requested name resolved to; null until the image is stored.
     pub repository: Option<String>,
+    /// The full name of that repository.
+    pub name: Option<String>,
     /// The name of the upstream that the image comes from; null until the image is stored.
     pub upstream: Option<String>,
     /// The digest of the image's manifest; null until it is known.
@@ -88,16 +90,7 @@ pub struct WarmedImage {
 impl WarmedImage {
     /// The final progress line for an image that could not be downloaded.
     pub fn failed(image: String, error: String) -> Self {
-        Self {
-            image,
-            repository: None,
-            upstream: None,
-            digest: None,
-            bytes: 0,
-            stored_bytes: 0,
-            is_complete: false,
-            error: Some(error),
-        }
+        Self { image, error: Some(error), ..Self::default() }
     }
 }
 

@@ -7,8 +7,10 @@ use std::time::{Duration, UNIX_EPOCH};
 use super::patterns::{ImagePattern, Replacement, TagPattern, TeamPattern};
 use crate::day::Day;
 use crate::image::digest::Digest;
+use crate::image::name::split_tag;
 use crate::image::pattern::PatternInput;
 use crate::limits;
+use crate::text::DisplayName;
 use crate::time::Timestamp;
 
 /// Most team patterns in one rule. Each is evaluated on every pull.
@@ -16,7 +18,7 @@ const TEAMS_MAX: usize = 50;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Effect {
-    /// Allows the pull. In the rules of a registry, this only makes an exception to rules that deny, replace or warn.
+    /// Allows the pull. In the rules of a group, this only makes an exception to rules that deny, replace or warn.
     Allow,
     Deny,
     /// Serves the image with a warning.
@@ -40,7 +42,7 @@ pub struct Note(String);
 #[error("must be one line of 1 to {} characters", limits::RULE_NOTE_MAX)]
 pub struct NoteError;
 
-/// A rule of a registry or an upstream.
+/// A rule of a group or an upstream.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Rule {
     pub effect: Effect,
@@ -54,6 +56,8 @@ pub struct Rule {
     pub reason: Option<Note>,
     /// The clients that the rule applies to; empty means all.
     pub teams: Vec<TeamPattern>,
+    /// The name of the only virtual registry in which the rule holds; `None` means all registries of the group.
+    pub registry: Option<String>,
     /// Before this time, the rule only warns.
     pub from: Option<Timestamp>,
     /// From this time, the rule has no effect.
@@ -77,6 +81,7 @@ pub struct RuleFields<'a> {
     pub instead: &'a str,
     pub reason: &'a str,
     pub teams: Vec<&'a str>,
+    pub registry: &'a str,
     /// A date, or an RFC 3339 time in UTC. `until` has the same format.
     pub from: &'a str,
     pub until: &'a str,
@@ -86,7 +91,7 @@ pub struct RuleFields<'a> {
     pub strict: bool,
 }
 
-/// Why a list of rules is invalid for an upstream or a registry.
+/// Why a list of rules is invalid for an upstream or a group.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RulesError {
     #[error("are more than {0}")]
@@ -148,6 +153,11 @@ fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
     parsed.ok_or("must be a date or a time in UTC, such as 2027-01-15 or 2027-01-15T08:00:00Z")
 }
 
+fn parse_registry(text: &str) -> Result<String, &'static str> {
+    let name = text.parse::<DisplayName>().map_err(|_| "must be the name of a virtual registry")?;
+    Ok(name.as_str().to_owned())
+}
+
 fn parse_delay(text: &str) -> Result<Duration, &'static str> {
     let delay = humantime::parse_duration(text).ok().filter(|delay| delay.subsec_nanos() == 0);
     delay.ok_or("must be a duration, such as 3d or 12h")
@@ -163,6 +173,7 @@ impl Rule {
             instead: None,
             reason: None,
             teams: Vec::new(),
+            registry: None,
             from: None,
             until: None,
             digest: None,
@@ -194,6 +205,7 @@ impl Rule {
             instead: optional("instead", fields.instead, str::parse)?,
             reason: optional("reason", fields.reason, str::parse)?,
             teams: fields.teams.iter().map(|team| required("teams", team, str::parse)).collect::<Result<_, _>>()?,
+            registry: optional("registry", fields.registry, parse_registry)?,
             from: optional("from", fields.from, parse_time)?,
             until: optional("until", fields.until, parse_time)?,
             digest: optional("digest", fields.digest, parse_digest)?,
@@ -209,9 +221,13 @@ impl Rule {
         let effect = self.effect;
         let has_digest = matches!(effect, Effect::Pin | Effect::Release);
         let is_cooldown = effect == Effect::Cooldown;
+        let is_pin = effect == Effect::Pin;
         for (field, is_set, is_required, is_allowed) in [
             ("instead", self.instead.is_some(), effect == Effect::Replace, true),
-            ("tag", self.tag.is_some(), effect == Effect::Pin, effect != Effect::Release),
+            ("tag", self.tag.is_some(), is_pin, effect != Effect::Release),
+            ("teams", !self.teams.is_empty(), false, !is_pin),
+            ("registry", self.registry.is_some(), false, !is_pin),
+            ("from", self.from.is_some(), false, !is_pin),
             ("digest", self.digest.is_some(), has_digest, has_digest),
             ("delay", self.delay.is_some(), is_cooldown, is_cooldown),
             ("strict", self.strict, false, is_cooldown),
@@ -236,6 +252,11 @@ impl Rule {
         replacement.transpose().map_err(|reason| format!("instead {reason}"))
     }
 
+    /// The name of the image that a `replace` rule serves, without its tag. `None` for other effects.
+    pub fn replacement_name(&self) -> Option<&str> {
+        self.instead.as_ref().filter(|_| self.effect == Effect::Replace).map(|target| split_tag(target.as_str()).0)
+    }
+
     /// Whether the time `at` lies between the rule's start and end dates.
     pub fn is_in_force(&self, at: Timestamp) -> bool {
         self.from.is_none_or(|from| from <= at) && !self.has_ended(at)
@@ -249,15 +270,21 @@ impl Rule {
     /// same images and clients, and one would always override the other.
     ///
     /// A rule with an end date can coexist with a rule without one, because it is a temporary exception. Two `pin`
-    /// rules for the same tag and clients never coexist, whatever their dates are.
+    /// rules for the same tag never coexist, whatever their dates are.
     pub fn has_subject_of(&self, other: &Self) -> bool {
         self.effect.competes_with(other.effect)
-            && (&self.image, &self.tag, &self.teams) == (&other.image, &other.tag, &other.teams)
+            && (&self.image, &self.tag) == (&other.image, &other.tag)
+            && (&self.teams, &self.registry) == (&other.teams, &other.registry)
             && match self.effect {
                 Effect::Pin => true,
                 Effect::Release => self.digest == other.digest,
                 _ => (self.from, self.until.is_some()) == (other.from, other.until.is_some()),
             }
+    }
+
+    /// The full name that a `replace` rule serves instead of `name`, which must match the rule.
+    pub fn replacement_of(&self, name: &str) -> Option<String> {
+        Some(self.check().ok()??.name_for(name))
     }
 
     /// Whether the rule applies to a tag. `tag` is `None` for a request by digest, or for the repository as a whole.

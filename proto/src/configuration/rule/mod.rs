@@ -1,7 +1,7 @@
 //! Rules: which images may be pulled, and which image a name stands for.
 //!
-//! The rules of an upstream select the upstreams that are asked ([`UpstreamPolicy`]). The rules of a registry decide
-//! what a client gets ([`ImageRules`]).
+//! The rules of an upstream select the upstreams that are asked ([`UpstreamPolicy`]). The rules of a group decide
+//! what a client gets ([`ImageRules`]). They are matched against full names, such as `docker.io/library/python`.
 //!
 //! # Which rule decides
 //!
@@ -11,10 +11,11 @@
 //!    ([`Specificity`](crate::image::pattern::Specificity));
 //! 2. the tag: a single tag, before a tag pattern (compared as under 1), before no tag;
 //! 3. a rule for some teams before a rule for all;
-//! 4. a rule with an end date before a rule without one;
-//! 5. the later `from`, so that a rule can take the place of another one on a date;
-//! 6. `deny`, then `replace`, then `allow`;
-//! 7. the order of the rules.
+//! 4. a rule for one registry before a rule for all;
+//! 5. a rule with an end date before a rule without one;
+//! 6. the later `from`, so that a rule can take the place of another one on a date;
+//! 7. `deny`, then `replace`, then `allow`;
+//! 8. the order of the rules.
 //!
 //! # Digests
 //!
@@ -23,17 +24,19 @@
 //! `deny` rule with a tag pattern does not apply, because an allowed tag may have the same content.
 //! A `replace` rule never applies to a request by digest.
 
-mod decide_deny_pin_and_cooldown;
 mod definition;
+mod digest_for_tag;
+mod group_rules;
+mod matching_rules;
 mod patterns;
 mod precedence;
-mod registry_rules;
 mod text;
 mod upstream_policy;
 
-pub use decide_deny_pin_and_cooldown::{Choice, Held, ImageRules};
 pub use definition::{Effect, Note, NoteError, Rule, RuleFields, RulesError};
+pub use digest_for_tag::{Choice, Held};
+pub use group_rules::{GroupRule, GroupRules, Notice, at_hub};
+pub use matching_rules::{ClientRules, ImageRules};
 pub use patterns::{ImagePattern, OwnedImages, OwnedImagesError, TagPattern, TeamPattern};
-pub use registry_rules::{Notice, RegistryRule, RegistryRules};
 pub use text::{RuleTextError, duration_text, time_text};
 pub use upstream_policy::{RuleVerdict, Rules, UpstreamPolicy};

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use crate::configuration::team::team;
-use crate::image::name::{RepositoryName, Tag};
+use crate::image::name::{RepositoryName, Tag, split_host, split_tag};
 use crate::image::namespace::Namespace;
 use crate::image::pattern::{Pattern, PatternError, PatternInput, Specificity};
 use crate::limits;
@@ -13,7 +13,7 @@ const OWNED_IMAGES_MAX: usize = 50;
 /// The maximum length of a team pattern, which limits a rule to some clients. It fits the path of a CI project.
 const TEAM_MAX: usize = 255;
 
-/// A pattern of repository names.
+/// A pattern of image names, with or without a host.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ImagePattern {
     written: Pattern,
@@ -29,14 +29,13 @@ pub struct TagPattern(pub(super) Pattern);
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct TeamPattern(Pattern);
 
-/// The image that a `replace` rule serves instead of the requested one: `[HOST/]REPOSITORY[:TAG]`.
+/// The image that a `replace` rule serves instead of the requested one: `HOST/REPOSITORY[:TAG]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Replacement {
-    /// The repository name of the replacement image. If that name ends with a wildcard, only the part before the
-    /// wildcard.
+    /// The name of the replacement image. If it ends with a wildcard, only the part before the wildcard.
     start: String,
-    /// How many leading bytes of the requested name are replaced by `start`. For `replace bitnami/** with
-    /// bitnamilegacy/**`, this is the length of `bitnami/`. `None` if the replacement has no wildcard.
+    /// How many leading bytes of the requested name are replaced by `start`. For `replace quay.io/old/** with
+    /// quay.io/new/**`, this is the length of `quay.io/old/`. `None` if the replacement has no wildcard.
     replaced_bytes: Option<usize>,
     pub(super) tag: Option<Tag>,
 }
@@ -61,6 +60,17 @@ impl ImagePattern {
     /// The pattern as written.
     pub fn as_str(&self) -> &str {
         self.written.as_str()
+    }
+
+    /// The characters before the first wildcard.
+    pub fn literal_start(&self) -> &str {
+        self.as_str().split('*').next().unwrap_or_default()
+    }
+
+    /// Whether the pattern can match full names that begin with `host`.
+    pub fn may_be_at(&self, host: &str) -> bool {
+        let (start, host) = (self.literal_start(), format!("{host}/"));
+        start.starts_with(&host) || host.starts_with(start)
     }
 
     pub(crate) fn matches(&self, repository: &RepositoryName) -> bool {
@@ -106,9 +116,10 @@ impl FromStr for ImagePattern {
     type Err = PatternError;
 
     fn from_str(text: &str) -> Result<Self, PatternError> {
-        let allowed =
-            |char: char| char.is_ascii_lowercase() || char.is_ascii_digit() || matches!(char, '.' | '_' | '-' | '/');
-        if text.starts_with('/') || text.ends_with('/') || text.contains("//") {
+        let allowed = |char: char| char.is_ascii_lowercase() || char.is_ascii_digit() || "._-/:[]".contains(char);
+        // Only a host can have a port or an IPv6 address.
+        let path = text.split_once('/').map_or(text, |(_, path)| path);
+        if text.starts_with('/') || text.ends_with('/') || text.contains("//") || path.contains([':', '[', ']']) {
             return Err(PatternError::Character);
         }
         Pattern::parse(text, limits::REPOSITORY_NAME_MAX, allowed).map(|written| Self { written, qualified: None })
@@ -164,7 +175,7 @@ impl TeamPattern {
 
     /// Whether the pattern matches a client's team or CI project. For the account `job:shop/checkout`, the team is
     /// `shop` and the project is `shop/checkout`.
-    pub(super) fn matches(&self, account: &str) -> bool {
+    pub fn matches(&self, account: &str) -> bool {
         self.0.matches(team(account)) || account.strip_prefix("job:").is_some_and(|project| self.0.matches(project))
     }
 }
@@ -182,26 +193,23 @@ impl Replacement {
     /// Parses the target of a `replace` rule whose image pattern is `image`. The error text is meant to follow the name
     /// of the field.
     pub(super) fn parse(text: &str, image: &ImagePattern) -> Result<Self, &'static str> {
-        const INVALID: &str =
-            "must be an image without a digest, such as python:3.13, dhi.io/python or bitnamilegacy/**";
-        let (name, tag) = match text.split_once(':') {
-            Some((name, tag)) => (name, Some(tag.parse::<Tag>().map_err(|_| INVALID)?)),
-            None => (text, None),
-        };
+        const INVALID: &str = "must be an image without a digest, such as dhi.io/python:3.13 or quay.io/new/**";
+        let (name, tag) = split_tag(text);
+        let tag = tag.map(str::parse::<Tag>).transpose().map_err(|_| INVALID)?;
         let start = name.trim_end_matches('*');
         let replaced = image.as_str().trim_end_matches('*');
         let has_wildcard = start != name;
         if has_wildcard && (replaced == image.as_str() || replaced.contains('*')) {
             return Err("may end with a wildcard only if the image ends with one, and has no other");
         }
-        format!("{start}{}", if has_wildcard { "a" } else { "" }).parse::<RepositoryName>().map_err(|_| INVALID)?;
+        let path = split_host(start).map_or(start, |(_, path)| path);
+        format!("{path}{}", if has_wildcard { "a" } else { "" }).parse::<RepositoryName>().map_err(|_| INVALID)?;
         Ok(Self { start: start.to_owned(), replaced_bytes: has_wildcard.then_some(replaced.len()), tag })
     }
 
-    /// The name that replaces `repository`, which must match the rule's image pattern. `None` if the result is not a
-    /// valid repository name.
-    pub(super) fn name_for(&self, repository: &str) -> Option<RepositoryName> {
-        let rest = self.replaced_bytes.map_or(Some(""), |bytes| repository.get(bytes..))?;
-        format!("{}{rest}", self.start).parse().ok()
+    /// The full name that replaces `name`, which must match the rule's image pattern.
+    pub(super) fn name_for(&self, name: &str) -> String {
+        let rest = self.replaced_bytes.and_then(|bytes| name.get(bytes..));
+        format!("{}{}", self.start, rest.unwrap_or_default())
     }
 }

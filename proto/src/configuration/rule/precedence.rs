@@ -5,7 +5,7 @@ use crate::image::pattern::Specificity;
 use crate::time::Timestamp;
 
 /// A sort key for how specific a rule is. Among matching rules, the one with the greatest key decides.
-pub(super) type Precedence = (Specificity, TagSpecificity, bool, bool, Option<Timestamp>, bool, bool);
+pub(super) type Precedence = (Specificity, TagSpecificity, bool, bool, bool, Option<Timestamp>, bool, bool);
 
 /// A single tag is narrower than a tag pattern, which is narrower than all tags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,5 +23,5 @@ pub(super) fn precedence(rule: &Rule) -> Precedence {
     };
     let (has_teams, has_end) = (!rule.teams.is_empty(), rule.until.is_some());
     let (denies, restricts) = (rule.effect == Effect::Deny, rule.effect != Effect::Allow);
-    (rule.image.specificity(), tag, has_teams, has_end, rule.from, denies, restricts)
+    (rule.image.specificity(), tag, has_teams, rule.registry.is_some(), has_end, rule.from, denies, restricts)
 }

@@ -7,7 +7,8 @@
 //! warn IMAGE[:TAG]
 //! ```
 //!
-//! Each form may be followed by `from TIME`, `until TIME` and `for TEAM, …`, in any order.
+//! Each form may be followed by `in REGISTRY`, `from TIME`, `until TIME` and `for TEAM, …`, in any order. A
+//! registry's name that has spaces is put in double quotes.
 
 use std::fmt;
 use std::str::FromStr;
@@ -16,16 +17,17 @@ use std::time::{Duration, UNIX_EPOCH};
 use super::definition::{Effect, Rule, RuleFields};
 use super::patterns::TeamPattern;
 use crate::day::Day;
+use crate::image::name::split_tag;
 use crate::time::Timestamp;
 
 /// The text is not a [`Rule`]. The error message is meant to follow the invalid text in a sentence.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RuleTextError {
     #[error(
-        "is not a rule; it begins with allow, deny, warn, replace, pin, cooldown or release, as in 'deny internal/**'"
+        "is not a rule; it begins with allow, deny, warn, replace, pin, cooldown or release, as in 'deny quay.io/**'"
     )]
     Effect,
-    #[error("is not a rule; write `{} {}`, and optionally `from DATE`, `until DATE` and `for TEAM, …`", .0.name(), form(*.0))]
+    #[error("is not a rule; write `{} {}`, and optionally `in REGISTRY`, `from DATE`, `until DATE` and `for TEAM, …`", .0.name(), form(*.0))]
     Form(Effect),
     #[error("is not a rule: {0}")]
     Field(String),
@@ -73,6 +75,11 @@ impl fmt::Display for Rule {
             (.., Some(delay)) => write!(f, " {}{}", duration_text(delay), if self.strict { " strict" } else { "" })?,
             _ => {}
         }
+        match &self.registry {
+            Some(name) if name.contains([' ', '"']) => write!(f, " in \"{name}\"")?,
+            Some(name) => write!(f, " in {name}")?,
+            None => {}
+        }
         if let Some(from) = &self.from {
             write!(f, " from {}", time_text(*from))?;
         }
@@ -88,17 +95,18 @@ impl FromStr for Rule {
     type Err = RuleTextError;
 
     fn from_str(text: &str) -> Result<Self, RuleTextError> {
-        let words: Vec<&str> = text.split_whitespace().collect();
+        let quoted = text.split_once(" in \"").and_then(|(before, rest)| Some((before, rest.rsplit_once('"')?)));
+        let (before, (registry, after)) = quoted.unwrap_or((text, ("", "")));
+        let words: Vec<&str> = before.split_whitespace().chain(after.split_whitespace()).collect();
         let effect = Effect::ALL.into_iter().find(|effect| words.first() == Some(&effect.name()));
         let effect = effect.ok_or(RuleTextError::Effect)?;
         let malformed = || RuleTextError::Form(effect);
         let [_, image, rest @ ..] = &words[..] else { return Err(malformed()) };
-        let mut fields = RuleFields { image, ..RuleFields::default() };
-        match (effect, image.split_once(':')) {
+        let mut fields = RuleFields { registry, ..RuleFields::default() };
+        match (effect, split_tag(image)) {
             (Effect::Release, _) => (fields.image, fields.digest) = image.split_once('@').ok_or_else(malformed)?,
-            (_, Some((_, ""))) => return Err(malformed()),
-            (_, Some(parts)) => (fields.image, fields.tag) = parts,
-            (_, None) => {}
+            (_, (_, Some(""))) => return Err(malformed()),
+            (_, (name, tag)) => (fields.image, fields.tag) = (name, tag.unwrap_or_default()),
         }
         let mut rest = rest;
         match (effect, rest) {
@@ -114,16 +122,18 @@ impl FromStr for Rule {
         let mut teams = String::new();
         while !rest.is_empty() {
             match rest {
+                ["in", name, after @ ..] if fields.registry.is_empty() => (fields.registry, rest) = (name, after),
                 ["from", time, after @ ..] if fields.from.is_empty() => (fields.from, rest) = (time, after),
                 ["until", time, after @ ..] if fields.until.is_empty() => (fields.until, rest) = (time, after),
                 ["for", after @ ..] if teams.is_empty() && !after.is_empty() => {
                     // `from` and `until` end the list of teams only if the next word starts with a digit, as a date
                     // does. Otherwise they are part of a team's name. That name can be a token's name, which may
                     // contain any words.
-                    let is_time = |pair: &[&str]| {
-                        matches!(pair[0], "from" | "until") && pair[1].starts_with(|char: char| char.is_ascii_digit())
+                    let is_clause = |pair: &[&str]| match pair[0] {
+                        "from" | "until" => pair[1].starts_with(|char: char| char.is_ascii_digit()),
+                        word => word == "in" && fields.registry.is_empty(),
                     };
-                    let end = after[1..].windows(2).position(is_time).map_or(after.len(), |at| at + 1);
+                    let end = after[1..].windows(2).position(is_clause).map_or(after.len(), |at| at + 1);
                     (teams, rest) = (after[..end].join(" "), &after[end..]);
                 }
                 _ => return Err(malformed()),
@@ -151,6 +161,8 @@ mod tests {
                 "replace a/* with b.io/c/*:1 until 2027-01-15T08:00:00Z",
                 "replace a/* with b.io/c/*:1 until 2027-01-15T08:00:00Z".into(),
             ),
+            ("deny a.io:5000/b:1 for shop in ci", "deny a.io:5000/b:1 in ci for shop".into()),
+            ("deny a for shop in \"images for CI\"", "deny a in \"images for CI\" for shop".into()),
             ("cooldown ** 72h strict", "cooldown ** 3d strict".into()),
             ("cooldown a:nightly 90m", "cooldown a:nightly 90m".into()),
             (&format!("pin a:1 to {digest}"), format!("pin a:1 to {digest}")),
@@ -178,6 +190,7 @@ mod tests {
             ("cooldown a 3", "delay must be a duration"),
             (&format!("pin a to {digest}"), "tag is required"),
             (&format!("pin a:1.* to {digest}"), "without wildcards"),
+            (&format!("pin a:1 to {digest} in ci"), "registry does not belong to the effect pin"),
             ("pin a:1 to sha256:12", "digest must be"),
         ] {
             let error = text.parse::<Rule>().unwrap_err().to_string();

@@ -52,11 +52,12 @@ impl Rules {
         let is_plain = |rule: &Rule| {
             matches!(rule.effect, Effect::Allow | Effect::Deny)
                 && rule.teams.is_empty()
+                && rule.registry.is_none()
                 && rule.from.or(rule.until).is_none()
         };
         if let Some(at) = rules.iter().position(|rule| !is_plain(rule)) {
             let reason =
-                "an upstream only allows or denies, for all clients and without dates; add this rule to a registry";
+                "an upstream only allows or denies, for all clients and without dates; add this rule to the group";
             return Err(RulesError::Rule(at + 1, reason.to_owned()));
         }
         Ok(Self(rules))
@@ -113,6 +114,12 @@ impl UpstreamPolicy {
     /// Whether the image is reserved for this upstream, so that no other upstream is asked for it.
     pub fn owns(&self, repository: &RepositoryName) -> bool {
         self.owns.iter().any(|pattern| pattern.matches(repository))
+    }
+
+    /// Whether the image is reserved by a pattern whose first segment has no wildcard.
+    pub fn owns_literally(&self, repository: &RepositoryName) -> bool {
+        let start = repository.as_str().split_inclusive('/').next().unwrap_or_default();
+        self.owns.iter().any(|pattern| pattern.literal_start().contains(start) && pattern.matches(repository))
     }
 
     /// Whether the upstream may only be asked for the images in its `owns` list, and this image is not in that list.

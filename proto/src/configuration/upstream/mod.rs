@@ -2,6 +2,7 @@
 
 mod account_identity;
 mod password_source;
+mod same_account_and_rotation;
 mod settings_and_tag_lifetimes;
 mod url;
 

@@ -1,17 +1,18 @@
 //! An upstream, its settings, and their defaults.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::account_identity::{Credentials, Rotation, SourceId};
+use super::account_identity::{Credentials, SourceId};
 use super::password_source::{Auth, AuthMethod};
 use super::url::UpstreamUrl;
 use crate::configuration::counterpart::CounterpartExceptions;
 use crate::configuration::registry::{GroupId, UpstreamId};
 use crate::configuration::rule::{OwnedImages, Rules, UpstreamPolicy};
-use crate::epoch::{Epoch, Revision};
+use crate::epoch::Epoch;
 use crate::image::name::Tag;
-use crate::image::namespace::Namespace;
+use crate::image::namespace::{HUB, Namespace};
 use crate::limits;
 use crate::time::Timestamp;
 
@@ -67,9 +68,23 @@ impl Upstream {
     #[must_use]
     pub fn used_by(&self, group: GroupId) -> Self {
         let mut upstream = self.clone();
-        upstream.settings.stands_for.take_if(|_| group != self.group && !self.settings.approved.stands_for);
+        upstream.settings.stands_for = self.naming_for(group).stands_for;
         upstream.settings.hardened = self.is_hardened_for(group);
         upstream
+    }
+
+    /// The settings from which the hosts of this upstream follow for `group`. The name counts only in the owning group,
+    /// which could otherwise move the images out of another group's rules by renaming the upstream.
+    pub fn naming_for(&self, group: GroupId) -> UpstreamSettings {
+        let name = if group == self.group { &self.settings.name } else { "" };
+        let stands_for =
+            self.settings.stands_for.clone().filter(|_| group == self.group || self.settings.approved.stands_for);
+        UpstreamSettings { stands_for, ..UpstreamSettings::new(name, self.settings.url.clone()) }
+    }
+
+    /// The full name of one of this upstream's repositories for `group`, such as `docker.io/library/python`.
+    pub fn full_name(&self, group: GroupId, repository: impl Display) -> String {
+        format!("{}/{repository}", self.naming_for(group).host())
     }
 
     /// Whether the upstream's images count as hardened in the reports of a group.
@@ -144,7 +159,7 @@ impl UpstreamSettings {
 
     /// The registry hosts whose images this upstream serves. These are the mirrored registry (`stands_for`), the
     /// upstream's name if it is a host name, and the host of its URL.
-    pub fn namespaces(&self) -> impl Iterator<Item = Namespace> {
+    pub fn namespaces(&self) -> impl Iterator<Item = Namespace> + use<> {
         [self.stands_for.clone(), Namespace::host(&self.name).ok(), self.url.namespace()].into_iter().flatten()
     }
 
@@ -158,13 +173,16 @@ impl UpstreamSettings {
         self.namespaces().any(|own| own.is_docker_hub())
     }
 
-    /// Whether a virtual registry with these upstreams is assumed to be a mirror of Docker Hub.
-    ///
-    /// It is if exactly one upstream accepts image names without a host, such as `alpine`, and that upstream's
-    /// `stands_for` setting names no registry.
-    pub fn implies_hub<'a>(upstreams: impl Iterator<Item = &'a Self>) -> bool {
-        let mut upstreams = upstreams.filter(|upstream| !upstream.needs_host());
-        upstreams.next().is_some_and(|only| only.stands_for.is_none()) && upstreams.next().is_none()
+    /// The start of the full names of this upstream's images: `stands_for`, else the public registry at its address, else
+    /// its name if that is a host, else its address with port and path, as in `harbor.example:8443/proxy`.
+    pub fn host(&self) -> String {
+        let public = self.url.namespace().filter(|host| host.is_public() || host.is_docker_hub());
+        let named = Namespace::host(&self.name).ok().map(|name| public.unwrap_or(name));
+        match self.stands_for.clone().or(named).or(self.url.namespace()) {
+            Some(host) if host.is_docker_hub() => HUB.to_owned(),
+            Some(host) => host.to_string(),
+            None => self.url.as_str().split_once("://").unwrap_or_default().1.replacen("/v2/", "/", 1).to_lowercase(),
+        }
     }
 
     /// Whether this upstream is asked only for image names that contain its host, such as `ghcr.io/org/app`.
@@ -215,39 +233,6 @@ impl UpstreamSettings {
     /// belong to a different tenant of the registry.
     pub fn content_source(&self) -> SourceId {
         SourceId { base: self.url.covered(), ..self.source() }
-    }
-
-    /// When the upstream's password was last changed while its user stayed the same. `None` if that has not happened.
-    pub fn rotation(&self) -> Option<Rotation> {
-        self.credentials.as_ref()?.rotation
-    }
-
-    /// Whether the password was replaced after `revision`, so that content from that revision was downloaded with an
-    /// earlier password.
-    pub fn was_rotated_after(&self, revision: Revision) -> bool {
-        self.rotation().is_some_and(|rotation| rotation.revision > revision)
-    }
-
-    /// Compares these settings with the previous ones, `before`. If the password has changed but the address and user
-    /// have not, records `now` as the time of the password rotation.
-    pub fn note_rotation(&mut self, before: &Self, now: Rotation) {
-        if let (Some(new), Some(old)) = (&mut self.credentials, &before.credentials) {
-            let clamped = |rotation: Rotation| Rotation { at: rotation.at.min(now.at), ..rotation };
-            let rotation = if new.is_same_pair(old) { old.rotation.map(clamped) } else { Some(now) };
-            // At AWS, the user name is the access key ID, so it changes whenever the key is rotated.
-            let is_same_user = new.username == old.username || self.auth.method == AuthMethod::Aws;
-            new.rotation = rotation.filter(|_| is_same_user && self.auth == before.auth && self.url == before.url);
-        }
-    }
-
-    /// Whether the two upstreams sign in with the same credentials, or are both anonymous.
-    pub fn is_same_account(&self, other: &Self) -> bool {
-        match (&self.credentials, &other.credentials) {
-            _ if self.auth != other.auth => false,
-            (Some(one), Some(other)) => one.is_same_pair(other),
-            (None, None) => true,
-            _ => false,
-        }
     }
 
     /// Whether both have the same address and account, so that one of them is redundant.

@@ -1,6 +1,5 @@
 //! Validates and normalises the address of an upstream.
 
-use std::fmt;
 use std::str::FromStr;
 
 use url::Url;
@@ -167,17 +166,8 @@ fn without_api_path(text: &str) -> &str {
     &text[..end]
 }
 
-impl fmt::Display for UpstreamUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl fmt::Debug for UpstreamUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.text, f)
-    }
-}
+display_as_str!(UpstreamUrl);
+debug_as_str!(UpstreamUrl);
 
 /// Scheme, host and port (RFC 6454). `Authorization` headers are never sent to another origin.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -36,8 +36,7 @@ use crate::metadata::fleet::{Fleet, FleetMember, Registration};
 use crate::metadata::outcome::{Change, Changed, Outcome, WatchEvent};
 use crate::metadata::query::DigestTagsQuery;
 use crate::metadata::query::{
-    Consistency, ContentView, EntryCounts, EntryPage, EntryQuery, Query, QueryResponse, TagView, TokenView,
-    UpstreamContent,
+    Consistency, ContentView, EntryCounts, EntryPage, EntryQuery, Query, QueryResponse, TokenView, UpstreamContent,
 };
 use crate::metadata::refusal::Refusal;
 use crate::metadata::row::{Children, Counters, EntryCount, EntryUse, Indexed, LastUse, Lease, Purge, Session};
@@ -99,7 +98,6 @@ fn no_decoding_panics(bytes: &[u8]) {
     decode_does_not_panic::<Lease>(bytes);
     decode_does_not_panic::<Proposal>(bytes);
     decode_does_not_panic::<Configuration>(bytes);
-    decode_does_not_panic::<TagView>(bytes);
     decode_does_not_panic::<ContentView>(bytes);
     decode_does_not_panic::<Result<Outcome, Refusal>>(bytes);
     decode_does_not_panic::<WatchEvent>(bytes);
@@ -133,13 +131,13 @@ proptest! {
         let (a, b, c, d, e, position, anonymous_pull) = numbers;
         let (name, description) = texts;
         let (created_at, updated_at) = at;
-        assert_round_trip(&Group { id: GroupId(a), path: name.clone(), created_at });
+        assert_round_trip(&Group { id: GroupId(a), path: name.clone(), rules: group_rules(), created_at });
         assert_round_trip(&Link { id: LinkId(a), registry: RegistryId(b), upstream: UpstreamId(c), position });
         let id = RegistryId(a);
         let group = GroupId(b);
         let routing = Revision(c);
         let new = Registry::new(id, group, name, routing, created_at);
-        assert_round_trip(&Registry { description, anonymous_pull, warm_up, updated_at, prefix: "ci".parse().ok(), rules: registry_rules(), ..new });
+        assert_round_trip(&Registry { description, anonymous_pull, warm_up, updated_at, prefix: "ci".parse().ok(), ..new });
         assert_round_trip(&Upstream { id: UpstreamId(a), group, settings, epoch: Epoch(d), created_at, updated_at });
         let PutToken { name, hash, group, role, expires_at } = token;
         assert_round_trip(&Token { id: TokenId(a), name, hash, group, role, created_at, expires_at });
@@ -183,11 +181,12 @@ proptest! {
         let row = TagEntry { digest, checked_at, created_at, updated_at, upstream_etag, gone_since, upstream_epoch, history };
         assert_round_trip(&row);
         let tag = EntryRef { upstream: UpstreamId(1), repository: "a".parse().unwrap(), reference: "x".parse().unwrap() };
-        assert_round_trip(&WatchEvent::Changed(Change { revision: Revision(7), kind: Changed::Tag(tag, Box::new(row)) }));
+        assert_round_trip(&WatchEvent::Changed(Change { revision: Revision(7), kind: Changed::Tag(tag.clone(), Box::new(row)) }));
         let absence =
             |(id, at, times)| Absence { upstream: UpstreamId(id), asked_at: Timestamp(at), times };
         let not_here = not_here.into_iter().map(absence).collect();
-        assert_round_trip(&Route { upstream: UpstreamId(a), not_here, routing: Revision(b) });
+        let previous = gone_since.map(|_| EntryRef { upstream: UpstreamId(a), ..tag.clone() });
+        assert_round_trip(&Route { served: tag, previous, not_here, routing: Revision(b) });
         assert_round_trip(&Usage { downloads: size, downloaded_at: created_at });
         assert_round_trip(&Purge { epoch: upstream_epoch, at: created_at });
         let gateway = etag.unwrap_or_default();
@@ -220,10 +219,10 @@ proptest! {
             let upstream = entry.upstream;
             let repository = entry.repository;
             let registry = RegistryId(a);
-            queries.push(Query::Tag(TagKey { registry, repository: repository.clone(), tag: tag.clone() }));
+            queries.push(Query::Route(TagKey { registry, repository: repository.clone(), tag: tag.clone() }));
             queries.push(Query::IsSignedOut { owner: repository.to_string(), ends_at: Timestamp(upstream.0) });
             queries.push(Query::FetchedFrom { upstream, repository: repository.clone() });
-            let (upstreams, digest) = (vec![upstream], crate::image::digest::Digest::sha256(b""));
+            let (upstreams, digest) = (vec![upstream], fetched.then(|| Digest::sha256(b"")));
             queries.push(Query::DigestTags(DigestTagsQuery { upstreams, repository: repository.clone(), digest }));
             queries.push(Query::TagEntry { upstream, repository, tag });
         }

@@ -24,7 +24,7 @@ use crate::configuration::registry::{
     ClaimRuleId, GroupId, GroupRef, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId,
     UpstreamId, WarmUp,
 };
-use crate::configuration::rule::{Effect, OwnedImages, RegistryRules, Rule, Rules};
+use crate::configuration::rule::{Effect, GroupRules, OwnedImages, Rule, Rules};
 use crate::configuration::secret::SealedSecret;
 use crate::configuration::token::{Role, TokenHash, TokenUse};
 use crate::configuration::upstream::{
@@ -236,13 +236,13 @@ pub(super) fn cleanup() -> impl Strategy<Value = CleanupSettings> {
 }
 
 /// One rule of each effect, with every field.
-pub(super) fn registry_rules() -> RegistryRules {
+pub(super) fn group_rules() -> GroupRules {
     let digest = Digest::sha256(b"");
     let texts = format!(
-        "allow a; deny b:1; warn c from 2027-01-15 until 2027-02-01 for d, e; replace f with g; pin h:1 to {digest}; \
-         cooldown i 3d strict; release j@{digest}"
+        "allow a.io/a; deny a.io/b:1 in ci; warn **/c from 2027-01-15 until 2027-02-01 for d, e; \
+         replace a.io/f with a.io/g; pin a.io/h:1 to {digest}; cooldown ** 3d strict; release a.io/j@{digest}"
     );
-    RegistryRules::new(texts.split(';').map(|text| text.parse().expect("a rule")).collect()).expect("valid rules")
+    GroupRules::new(texts.split(';').map(|text| text.parse().expect("a rule")).collect()).expect("valid rules")
 }
 
 pub(super) fn rules() -> impl Strategy<Value = Rules> {
@@ -374,7 +374,7 @@ pub(super) fn access_command() -> impl Strategy<Value = Command> {
     prop_oneof![2 => named, 1 => numbered]
 }
 
-/// Commands for registries, upstreams and links.
+/// Commands for groups and their rules, registries, upstreams and links.
 pub(super) fn configuration_command() -> impl Strategy<Value = Command> {
     let create = (group_ref(), any::<bool>(), name(), option::of(description()), any::<usize>()).prop_map(
         |(group, create_group, name, description, at_most)| {
@@ -390,8 +390,6 @@ pub(super) fn configuration_command() -> impl Strategy<Value = Command> {
                 id: RegistryId(id),
                 prefix,
                 official_images: anonymous_pull,
-                rules: anonymous_pull.map(|_| registry_rules()),
-                if_rules: anonymous_pull.map(|_| RegistryRules::default()),
                 name,
                 description,
                 anonymous_pull,
@@ -412,6 +410,10 @@ pub(super) fn configuration_command() -> impl Strategy<Value = Command> {
         }),
         "[a-z]{1,9}(/[a-z]{1,9})?".prop_map(|path| Command::CreateGroup(path.parse().unwrap())),
         any::<u64>().prop_map(|id| Command::DeleteGroup(GroupId(id))),
+        any::<(u64, [bool; 3])>().prop_map(|(group, is_set)| {
+            let [rules, unpinned, if_rules] = is_set.map(|is_set| group_rules().filtered(|_| is_set));
+            Command::ChangeRules { group: GroupId(group), rules, unpinned, if_rules }
+        }),
         (any::<u64>(), settings())
             .prop_map(|(group, settings)| Command::CreateUnlinkedUpstream { group: GroupId(group), settings }),
     ];

@@ -88,6 +88,8 @@ fn create(world: &World) -> String {
     assert_eq!(pull(world, 1), 200);
     assert!(is_reader(world, RUNNER_TOKENS[0]));
     assert_eq!(fields(world.named("upstreams", "quay")["rules"].as_array().unwrap(), "tag"), ["", "latest"]);
+    let rules = world.get(&format!("/api/v1/groups/{}/rules", registry["group_id"]));
+    assert_eq!(fields(rules.as_array().unwrap(), "image"), ["docker.io/**"]);
     let warm_up = world.get(&format!("/api/v1/registries/{}/warm_up", registry["id"]));
     assert_eq!(warm_up["platforms"], json!(["linux/amd64", "linux/arm64"]));
     let policy = world.get("/api/v4/groups/payments/-/virtual_registries/cleanup/policy");

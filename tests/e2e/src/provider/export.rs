@@ -29,6 +29,8 @@ fn configure(world: &World) -> Value {
         &format!("/api/v1/registries/{registry}/warm_up"),
         json!({ "images": ["a:1", "b"], "every_hours": 2 }),
     );
+    let denial = json!({ "effect": "deny", "image": "quay.io/a/b", "registry": "${ci}", "reason": "${no}" });
+    world.api("PATCH", &format!("/api/v1/groups/{group}/rules"), json!({ "add": [denial] }));
     post(&format!("{path}/cleanup/policy"), json!({ "cadence": 30 }));
     let provider = json!({ "name": "k", "kind": "generic", "issuer": "https://i.example", "audience": "a" });
     let provider = &post("/api/v1/identity_providers", provider)["id"];
@@ -58,7 +60,7 @@ fn everything_is_imported_without_a_change_and_can_be_destroyed() {
     let code = export(&world);
     assert!(!code.contains("stored-password"));
     assert_contains(&code, "roadstead_upstream.default_docker_hub.id");
-    assert_contains(&world.apply(), "16 imported, 0 added, 0 changed, 0 destroyed");
+    assert_contains(&world.apply(), "17 imported, 0 added, 0 changed, 0 destroyed");
     world.terraform("destroy -auto-approve");
     assert_eq!(fields(&world.list("tokens"), "name"), ["admin"]);
     assert!(world.list("upstreams").is_empty());
@@ -70,7 +72,7 @@ fn a_maintainer_exports_and_manages_the_own_group() {
     world.sandbox.set("ROADSTEAD_TOKEN", configure(&world).as_str().unwrap());
     export(&world);
     world.edit("every_hours = 2", "every_hours = 3");
-    assert_contains(&world.apply(), "5 imported, 0 added, 1 changed, 0 destroyed");
+    assert_contains(&world.apply(), "6 imported, 0 added, 1 changed, 0 destroyed");
     world.terraform("destroy -auto-approve");
     assert_eq!(fields(&world.list("upstreams"), "name"), ["docker-hub", "mcr", "quay", "ghcr", "kubernetes"]);
 }

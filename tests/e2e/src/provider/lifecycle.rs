@@ -90,22 +90,3 @@ fn the_pull_prefix_follows_the_name_and_a_chosen_prefix() {
     world.edit("  upstream_ids", "  prefix = \"own\"\n  upstream_ids");
     assert_contains(&world.apply(), "prefix = \"own\"");
 }
-
-#[test]
-fn the_rules_of_a_registry_are_managed_and_a_roll_back_by_hand_is_left_alone() {
-    let world = applied();
-    let registry = world.path_of("registries", "ci");
-    let rules = r#"rules = [{ effect = "cooldown", image = "**", delay = "72h", teams = ["shop"] }]"#;
-    world.edit("upstream_ids =", &format!("{rules}\n  upstream_ids ="));
-    world.terraform("apply -auto-approve");
-    let pin = json!({ "effect": "pin", "image": "a", "tag": "1", "digest": format!("sha256:{}", "0".repeat(64)) });
-    world.api("PATCH", &format!("{registry}/rules"), json!({ "add": [pin] }));
-    world.terraform_ends_with(0, "plan -detailed-exitcode");
-
-    world.api("PATCH", &format!("{registry}/rules"), json!({ "add": [{ "effect": "deny", "image": "b" }] }));
-    world.edit("72h", "48h");
-    world.terraform("apply -auto-approve");
-    let rules = world.get(&registry)["rules"].take();
-    assert_eq!((&rules[0]["delay"], &rules[1]["effect"], rules.get(2)), (&json!("2d"), &json!("pin"), None));
-    world.terraform_ends_with(0, "plan -detailed-exitcode");
-}

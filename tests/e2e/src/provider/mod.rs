@@ -7,6 +7,7 @@ mod example;
 mod export;
 mod histories;
 mod lifecycle;
+mod rules;
 mod teams;
 
 use std::collections::BTreeMap;

@@ -21,9 +21,13 @@ struct Promise<F> {
 
 type AnswerPromise = Promise<fn(&Case<'_>) -> Option<bool>>;
 
-const NAMES: &str = "Rules, `owns` and groups hold for every form of a name.";
+const NAMES: &str = "no prefix and no host | Docker Hub's; without one, see the next row … \
+                     a prefix and no host | all that are not `host_only` … \
+                     Rules, `owns` and groups hold for every form of a name.";
+const HOSTS: &str = "a host, in the name or in `?ns=` | those for that host";
 
-const RULES: &str = "A rule that refuses or replaces a name comes first, then a pin, then a cooldown.";
+const RULES: &str = "They hold in all registries of their group … \
+                     A rule that refuses or replaces a name comes first, then a pin, then a cooldown.";
 const WARNINGS: &str = "Before its `from` date, a rule only warns";
 
 /// Describes the first violation of each promise. `tolerance` is added to all promised times: it is how long the work of
@@ -41,8 +45,10 @@ pub fn judge(history: &History, tolerance: Duration) -> Vec<String> {
         let broken = history.statements.iter().find(|statement| check(history, statement, tolerance) == Some(false));
         violations.extend(broken.map(|statement| format!("{name}: {statement}\n  \"{quote}\"")));
     }
-    let forbidden = history.named_pulls.iter().find(|pull| !pull.is_allowed());
-    violations.extend(forbidden.map(|pull| format!("names: {pull:?}\n  \"{NAMES}\"")));
+    let not_meant = history.named_pulls.iter().find(|pull| !pull.is_meant());
+    violations.extend(not_meant.map(|pull| format!("names: {pull}\n  \"{NAMES}\"")));
+    let astray = history.named_pulls.iter().find(|pull| !pull.has_reached_its_host());
+    violations.extend(astray.map(|pull| format!("hosts: {pull}\n  \"{HOSTS}\"")));
     let wrong = history.ruled_pulls.iter().find(|pull| !pull.is_as_promised(tolerance));
     violations.extend(wrong.map(|pull| format!("rules: {pull}\n  \"{RULES}\"")));
     let silent = history.ruled_pulls.iter().find(|pull| !pull.is_warned(tolerance));
@@ -67,13 +73,16 @@ mod tests {
 
     #[test]
     fn every_promise_is_in_the_documentation() {
-        let pages =
-            [include_str!("../../../../docs/reference/cache.md"), include_str!("../../../../docs/reference/rules.md")];
+        let pages = [
+            include_str!("../../../../docs/reference/cache.md"),
+            include_str!("../../../../docs/reference/names.md"),
+            include_str!("../../../../docs/reference/rules.md"),
+        ];
         let text = pages.concat().split_whitespace().collect::<Vec<_>>().join(" ");
         let of_answers = safety::PROMISES.iter().chain(availability::PROMISES).map(|promise| promise.quote);
         let quotes = of_answers
             .chain(upstream_requests::PROMISES.iter().map(|promise| promise.quote))
-            .chain([NAMES, RULES, WARNINGS]);
+            .chain([NAMES, HOSTS, RULES, WARNINGS]);
         let missing: Vec<_> = quotes.flat_map(|quote| quote.split(" … ")).filter(|part| !text.contains(part)).collect();
         assert!(missing.is_empty(), "change the model together with the documentation: {missing:#?}");
     }

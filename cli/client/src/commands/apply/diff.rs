@@ -26,15 +26,14 @@ impl ObjectDiff {
 
     /// Compares one field of the object. If the declared value differs from the server's, adds a line to the plan and
     /// returns the declared value.
-    pub(super) fn field<T: PartialEq + Clone>(
+    pub(super) fn field<T: PartialEq + Clone + ToString>(
         &mut self,
         name: &str,
         current: &T,
         desired: Option<&T>,
-        format: impl Fn(&T) -> String,
     ) -> Option<T> {
         let desired = desired.filter(|desired| *desired != current)?;
-        self.add(&format!("{name} {} -> {}", text(&format(current)), text(&format(desired))));
+        self.add(&format!("{name} {} -> {}", text(&current.to_string()), text(&desired.to_string())));
         Some(desired.clone())
     }
 

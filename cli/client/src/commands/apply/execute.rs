@@ -8,6 +8,7 @@ use roadstead_api::{
     SharedLinkFields, UpstreamSpec, v1, v4,
 };
 use roadstead_cli_common::api::{Api, ApiError};
+use roadstead_cli_common::exit::progress;
 use roadstead_proto::configuration::secret::Secret;
 
 use super::file::{Desired, Password, Upstream};
@@ -25,21 +26,20 @@ struct Numbers {
     links: HashMap<(u64, u64), u64>,
 }
 
-/// Executes the steps of the plan in order, and calls `done` after each one.
-pub(crate) async fn execute(
-    api: &Api,
-    desired: &Desired,
-    actual: &ServerState,
-    plan: &Plan,
-    mut done: impl FnMut(usize),
-) -> Result<(), ApiError> {
+/// Executes the steps of the plan in order. If one fails, prints the steps that remain.
+pub(crate) async fn execute(api: &Api, desired: &Desired, actual: &ServerState, plan: &Plan) -> Result<(), ApiError> {
     let links = actual.registries.iter().flat_map(|registry| {
         registry.registry_upstreams.iter().map(|link| ((registry.id(), link.upstream_id), link.id))
     });
     let mut numbers = Numbers { registries: HashMap::new(), upstreams: HashMap::new(), links: links.collect() };
-    for (index, step) in plan.0.iter().enumerate() {
-        execute_step(api, desired, step, &mut numbers).await?;
-        done(index + 1);
+    for (done, step) in plan.0.iter().enumerate() {
+        execute_step(api, desired, step, &mut numbers).await.inspect_err(|_| {
+            let left = plan.lines_after(done).collect::<Vec<_>>().join("\n");
+            progress(format_args!(
+                "{done} of {} steps were completed and stay in force. Remaining:\n{left}\n",
+                plan.0.len()
+            ));
+        })?;
     }
     Ok(())
 }
@@ -47,6 +47,9 @@ pub(crate) async fn execute(
 async fn execute_step(api: &Api, desired: &Desired, step: &Step, numbers: &mut Numbers) -> Result<(), ApiError> {
     let action = &format!("apply `{}`", step.lines.first().map_or("", String::as_str));
     match &step.action {
+        Action::ChangeRules { group, change } => {
+            api.call(action, v1::CHANGE_GROUP_RULES.id(group.as_str().into()).fields(change)).await?;
+        }
         Action::CreateRegistry { index } => {
             let desired = &desired.registries[*index];
             let RegistrySpec { common, access } = &desired.settings;

@@ -1,7 +1,7 @@
-//! Parses the TOML file of `roadstead apply`, which contains only `[[registry]]` and `[[upstream]]` tables.
+//! Parses the TOML file of `roadstead apply`, which contains only `[[group]]`, `[[registry]]` and `[[upstream]]` tables.
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use roadstead_api::schema::without_unknown_keys;
 use roadstead_api::spec::{self, Spec as _};
@@ -21,10 +21,21 @@ const GROUP: &str = "default";
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
+    #[serde(default, rename = "group")]
+    groups: Vec<Group>,
     #[serde(default, rename = "registry")]
     registries: Vec<RegistryTable>,
     #[serde(default, rename = "upstream")]
     upstreams: Vec<UpstreamTable>,
+}
+
+/// One `[[group]]` table.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Group {
+    pub(super) path: String,
+    #[serde(default, deserialize_with = "without_unknown_keys")]
+    pub(super) rules: Option<Vec<Rule>>,
 }
 
 /// One `[[registry]]` table. It repeats the fields of [`RegistrySpec`] instead of using `#[serde(flatten)]`, with which
@@ -38,8 +49,6 @@ struct RegistryTable {
     anonymous_pull: Option<bool>,
     prefix: Option<String>,
     official_images: Option<bool>,
-    #[serde(default, deserialize_with = "without_unknown_keys")]
-    rules: Option<Vec<Rule>>,
     upstreams: Option<Vec<UpstreamEntry>>,
 }
 
@@ -61,15 +70,16 @@ pub(super) struct UpstreamName {
     pub(super) name: String,
 }
 
-/// The registries and upstreams that the file declares. If the file omits a setting, an existing object keeps its
+/// The rules, registries and upstreams that the file declares. If the file omits a setting, an existing object keeps its
 /// value, and a new object gets the server's default.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Desired {
+    pub(super) rules: Vec<Group>,
     pub(super) registries: Vec<Registry>,
     pub(super) upstreams: Vec<Upstream>,
 }
 
-#[derive(Debug, Default, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Registry {
     /// The group that owns the object, as an ID or a path.
     pub(super) group: String,
@@ -103,35 +113,20 @@ impl Desired {
 }
 
 /// The password of an upstream. An unreadable password is an error only if the plan has to send it to the server.
-#[derive(Debug, Default, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Password {
     /// The upstream's table has neither `password_file` nor `password_env`.
-    #[default]
     Unnamed,
     /// The file or variable that should hold the password cannot be read. The string is the reason.
     Missing(String),
     Known(Secret),
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum DeclarationError {
-    #[error("cannot read {}", path.display())]
-    Read { path: PathBuf, source: std::io::Error },
-    #[error("{}: {reason}", path.display())]
-    Content { path: PathBuf, reason: String },
-}
-
-impl From<DeclarationError> for InputError {
-    fn from(error: DeclarationError) -> Self {
-        Self::Command(error.into())
-    }
-}
-
-pub(crate) fn read(path: &Path, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Desired, DeclarationError> {
+pub(crate) fn read(path: &Path, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Desired, InputError> {
     let text =
         if path == Path::new("-") { std::io::read_to_string(std::io::stdin()) } else { std::fs::read_to_string(path) };
-    let text = text.map_err(|source| DeclarationError::Read { path: path.to_owned(), source })?;
-    parse(&text, variable).map_err(|reason| DeclarationError::Content { path: path.to_owned(), reason })
+    let text = text.map_err(|source| InputError::Read { path: path.to_owned(), source })?;
+    parse(&text, variable).map_err(|reason| InputError::Declaration { path: path.to_owned(), reason })
 }
 
 pub(super) fn parse(text: &str, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Desired, String> {
@@ -142,17 +137,23 @@ pub(super) fn parse(text: &str, variable: &impl Fn(&str) -> Option<OsString>) ->
     })?;
     let registries = file.registries.into_iter().map(registry).collect::<Result<_, _>>()?;
     let upstreams = file.upstreams.into_iter().map(|one| upstream(one, variable)).collect::<Result<_, _>>()?;
-    Ok(Desired { registries, upstreams })
+    Ok(Desired { rules: file.groups.into_iter().map(group).collect::<Result<_, _>>()?, registries, upstreams })
+}
+
+/// Validates the rules, and writes them as the server does.
+fn group(Group { path, rules }: Group) -> Result<Group, String> {
+    let rules = rules.as_deref().map(Rule::parse_for_group).transpose();
+    let rules = rules.map_err(|error| format!("group `{}`: rules {error}", shown(&path)))?;
+    Ok(Group { path, rules: rules.as_ref().map(Rule::of_group) })
 }
 
 fn registry(table: RegistryTable) -> Result<Registry, String> {
-    let RegistryTable { group, name, description, anonymous_pull, prefix, official_images, rules, upstreams } = table;
-    let mut settings = RegistrySpec {
+    let RegistryTable { group, name, description, anonymous_pull, prefix, official_images, upstreams } = table;
+    let settings = RegistrySpec {
         common: RegistryFields { name: Some(name.clone()), description },
-        access: FullRegistryFields { anonymous_pull, prefix, official_images, rules, open_shared_upstreams: None },
+        access: FullRegistryFields { anonymous_pull, prefix, official_images, open_shared_upstreams: None },
     };
     settings.stored().map_err(|error| format!("registry `{}`: {error}", shown(&name)))?;
-    settings.access.rules = settings.access.parsed_rules().ok().flatten().as_ref().map(Rule::of_registry);
     let group = group.unwrap_or_else(|| GROUP.to_owned());
     let named = |entry| match entry {
         UpstreamEntry::Name(name) => UpstreamName { group: group.clone(), name },
@@ -179,17 +180,13 @@ fn upstream(table: UpstreamTable, variable: &impl Fn(&str) -> Option<OsString>) 
     }
     let flags =
         PasswordFlags { password_stdin: false, password_file: table.password_file, password_env: table.password_env };
-    let password = match (&flags.password_file, &flags.password_env) {
-        (Some(_), Some(_)) => return Err(format!("{object} has both `password_file` and `password_env`")),
-        (None, None) => Password::Unnamed,
-        _ => match flags.read(variable) {
-            Ok(Some(password)) => Password::Known(password),
-            Ok(None) => Password::Unnamed,
-            Err(error @ (PasswordError::Invalid(_) | PasswordError::Own(_))) => {
-                return Err(format!("{object}: {error}"));
-            }
-            Err(error) => Password::Missing(error.to_string()),
-        },
+    if flags.password_file.is_some() && flags.password_env.is_some() {
+        return Err(format!("{object} has both `password_file` and `password_env`"));
+    }
+    let password = match flags.read(variable) {
+        Ok(password) => password.map_or(Password::Unnamed, Password::Known),
+        Err(error @ (PasswordError::Invalid(_) | PasswordError::Own(_))) => return Err(format!("{object}: {error}")),
+        Err(error) => Password::Missing(error.to_string()),
     };
     if table.username.as_ref().is_none_or(String::is_empty) && password != Password::Unnamed {
         return Err(format!("{object} has a password but no `username`"));

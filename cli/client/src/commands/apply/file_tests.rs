@@ -82,6 +82,11 @@ fn invalid_files_are_rejected() {
             format!("{upstream}url = 'https://a.example'\nrules = [{{effect = 'deny', image = 'a', colour = 'red'}}]"),
             "line 4: unknown field `colour`",
         ),
+        ("[[registry]]\nname = 'ci'\nrules = []".to_owned(), "line 3: unknown field `rules`"),
+        (
+            "[[group]]\npath = 'a/b'\nrules = [{effect = 'deny', image = 'python'}]".to_owned(),
+            "rule 1: image must be a full name with a host, such as docker.io/library/python",
+        ),
         ("[[registry]]\nname = 'ci'\nupstreams = ['a', 'b', 'a']".to_owned(), "lists upstream `a` twice"),
     ] {
         let refused = read_text(&text).unwrap_err();

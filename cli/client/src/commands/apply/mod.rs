@@ -7,6 +7,7 @@ mod file;
 pub(crate) mod plan;
 mod prune;
 pub(crate) mod render;
+mod rules;
 pub(crate) mod server_state;
 mod steps;
 
@@ -14,14 +15,13 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use roadstead_cli_common::api::Api;
-use roadstead_cli_common::exit::progress;
 use serde_json::json;
 
 use self::execute::execute;
-use self::plan::{Permission, plan};
+use self::plan::plan;
 use self::server_state::ServerState;
-use self::steps::Plan;
-use crate::error::{ClientError, InputError};
+use self::steps::{Permission, Plan};
+use crate::error::{ClientError, Result};
 use crate::output::CommandOutput;
 
 pub(crate) const LONG_ABOUT: &str = "\
@@ -41,6 +41,9 @@ Prints a line for each difference: + for created, ~ for changed, - for removed. 
   [[registry]]
   name = \"ci\"
   upstreams = [\"hub\"]
+
+  [[group]]
+  path = \"default\"
   rules = [{ effect = \"cooldown\", image = \"**\", delay = \"3d\" }]
 
 `roadstead export` prints the current state as such a file. The server never returns passwords, so they cannot be compared: one is
@@ -49,23 +52,13 @@ sent with a new upstream, a new user name or a new url, and with --rotate-passwo
 #[derive(Debug, clap::Args)]
 pub struct Flags {
     /// The file; - for standard input
-    #[arg(short, long, value_name = "FILE")]
+    #[arg(short, long)]
     file: PathBuf,
     /// Print the changes without making them
     #[arg(long)]
     dry_run: bool,
-    /// Delete objects that the file does not contain, in the groups that it names
-    #[arg(long)]
-    prune: bool,
-    /// Confirm the deletions of --prune
-    #[arg(long, requires = "prune")]
-    yes: bool,
-    /// Send all passwords that the file names
-    #[arg(long)]
-    rotate_passwords: bool,
-    /// Let clients without a token pull from upstreams of other groups, where the file combines them with `anonymous_pull`
-    #[arg(long)]
-    open_shared_upstreams: bool,
+    #[command(flatten)]
+    permission: Permission,
 }
 
 pub async fn run(
@@ -73,12 +66,12 @@ pub async fn run(
     flags: Flags,
     variable: &impl Fn(&str) -> Option<OsString>,
     say: impl Fn(CommandOutput),
-) -> Result<(), ClientError> {
-    let Flags { file, dry_run, prune, yes, rotate_passwords, open_shared_upstreams } = flags;
-    let desired = file::read(&file, variable).map_err(InputError::from)?;
+) -> Result<()> {
+    let Flags { file, dry_run, permission } = flags;
+    let desired = file::read(&file, variable)?;
     let actual = ServerState::fetch(api).await?;
-    let plan = plan(&desired, &actual, Permission { prune, rotate_passwords, open_shared_upstreams })?;
-    if plan.is_empty() {
+    let plan = plan(&desired, &actual, permission)?;
+    if plan.0.is_empty() {
         say(CommandOutput::new("Nothing to do.\n", json!({"changes": [], "applied": true})));
         return Ok(());
     }
@@ -86,21 +79,12 @@ pub async fn run(
         say(answer(&plan, false, "Nothing was changed: --dry-run.\n"));
         return Ok(());
     }
-    if plan.deletions() > 0 && !yes {
+    if plan.deletions() > 0 && !permission.yes {
         say(answer(&plan, false, ""));
         return Err(ClientError::Unconfirmed(plan.deletions()));
     }
-    let mut done = 0;
-    let carried = execute(api, &desired, &actual, &plan, |step| done = step).await;
-    if let Err(error) = carried {
-        let left = plan.lines_after(done).collect::<Vec<_>>().join("\n");
-        progress(format_args!(
-            "{done} of {} steps were completed and stay in force. Remaining:\n{left}\n",
-            plan.steps()
-        ));
-        return Err(error.into());
-    }
-    let mut last = "Done.\n".to_owned();
+    execute(api, &desired, &actual, &plan).await?;
+    let mut last = rules::doubts(api, &desired.rules, &actual).await + "Done.\n";
     if plan.creates_registries() {
         last += "Each server numbers its registries itself: `roadstead registry list` shows the pull prefixes of the new ones.\n";
     }

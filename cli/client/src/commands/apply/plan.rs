@@ -9,22 +9,12 @@ use roadstead_proto::text::abbreviated;
 
 use super::diff::{ObjectDiff, settings};
 use super::file::{self, Desired, Password, UpstreamName};
-use super::prune::prune;
+use super::prune::{prune, unlink};
+use super::rules;
 use super::server_state::ServerState;
-use super::steps::{Action, Plan, Ref, Step, order_address_changes};
+use super::steps::{Action, Permission, Plan, Ref, Step, order_address_changes};
 use crate::error::ClientError;
 use crate::find::Named as _;
-
-/// Optional kinds of change that `roadstead apply` makes only if the user sets the flag of the same name.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Permission {
-    /// Delete the registries and upstreams that are missing from the file. This affects only the groups in the file.
-    pub(crate) prune: bool,
-    /// Send the password of every upstream that has one in the file, even if nothing else about the upstream changes.
-    pub(crate) rotate_passwords: bool,
-    /// Let clients without a token pull from upstreams of other groups.
-    pub(crate) open_shared_upstreams: bool,
-}
 
 /// Why the file cannot be applied. Nothing was changed on the server.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -82,6 +72,8 @@ pub fn plan(desired: &Desired, actual: &ServerState, permission: Permission) -> 
     planner.check_groups()?;
     planner.check_names()?;
     let mut steps = planner.registries()?;
+    // Rules come after the registries that they name, and before those get new upstreams.
+    steps.extend(desired.rules.iter().filter_map(|group| rules::step(group, actual, permission.prune)));
     steps.extend(planner.upstreams()?);
     let mut created = Vec::new();
     let mut later = Vec::new();
@@ -111,7 +103,12 @@ impl Planner<'_> {
     /// would report a forbidden group as one that does not exist.
     fn check_groups(&self) -> Result<(), PlanError> {
         let Some(own) = self.actual.confined_to else { return Ok(()) };
-        match self.desired.groups().find(|name| self.actual.group(name) != Some(own)) {
+        match self
+            .desired
+            .groups()
+            .chain(self.desired.rules.iter().map(|group| &*group.path))
+            .find(|name| self.actual.group(name) != Some(own))
+        {
             Some(name) => Err(PlanError::Foreign { group: shown(name), own: shown(&self.actual.path(own)) }),
             None => Ok(()),
         }
@@ -122,6 +119,7 @@ impl Planner<'_> {
             self.desired.registries.iter().map(|one| self.actual.object("registry", &one.group, &one.name));
         let upstreams = self.desired.upstreams.iter().map(|one| self.actual.object("upstream", &one.group, &one.name));
         let mut all: Vec<String> = registries.chain(upstreams).collect();
+        all.extend(self.desired.rules.iter().map(|one| format!("group {}", shown(&self.actual.normalized(&one.path)))));
         all.sort_unstable();
         match all.windows(2).find(|pair| pair[0] == pair[1]) {
             Some(pair) => Err(PlanError::Twice(pair[0].clone())),
@@ -162,43 +160,19 @@ impl Planner<'_> {
                 continue;
             };
             let mut difference = ObjectDiff::new(object);
+            let FullRegistryFields { anonymous_pull, prefix, official_images, .. } = &desired.settings.access;
             let description = current.common.description.clone().unwrap_or_default();
-            let fields = RegistryFields {
-                name: None,
-                description: difference.field(
-                    "description",
-                    &description,
-                    desired.settings.common.description.as_ref(),
-                    String::clone,
-                ),
-            };
-            let FullRegistryFields { anonymous_pull, prefix, official_images, rules, .. } = &desired.settings.access;
-            let rules = rules.as_ref().map(|declared| {
-                let manual =
-                    current.rules.iter().filter(|rule| !self.permission.prune && rule.is_manual_beside(declared));
-                declared.iter().chain(manual).cloned().collect::<Vec<_>>()
-            });
-            let rules = rules.filter(|rules| difference.rules(&current.rules, rules));
+            let description =
+                difference.field("description", &description, desired.settings.common.description.as_ref());
+            let fields = RegistryFields { name: None, description };
             let mut further = FullRegistryFields {
-                anonymous_pull: difference.field(
-                    "anonymous_pull",
-                    &current.anonymous_pull,
-                    anonymous_pull.as_ref(),
-                    bool::to_string,
-                ),
-                prefix: difference.field(
-                    "prefix",
-                    &current.prefix.clone().unwrap_or_default(),
-                    prefix.as_ref(),
-                    String::clone,
-                ),
+                anonymous_pull: difference.field("anonymous_pull", &current.anonymous_pull, anonymous_pull.as_ref()),
+                prefix: difference.field("prefix", &current.prefix.clone().unwrap_or_default(), prefix.as_ref()),
                 official_images: difference.field(
                     "official_images",
                     &current.official_images,
                     official_images.as_ref(),
-                    bool::to_string,
                 ),
-                rules,
                 open_shared_upstreams: None,
             };
             if further.anonymous_pull == Some(true) {
@@ -219,7 +193,7 @@ impl Planner<'_> {
     fn foreign(&self, registry: &file::Registry, upstream: Ref) -> Option<String> {
         let (group, name) = match upstream {
             Ref::Known(id) => {
-                let known = self.actual.upstreams.iter().find(|upstream| upstream.id() == id)?;
+                let known = self.actual.upstream(id)?;
                 (known.group().to_string(), known.name())
             }
             Ref::New(index) => (self.desired.upstreams[index].group.clone(), &*self.desired.upstreams[index].name),
@@ -251,7 +225,7 @@ impl Planner<'_> {
             let Some(current) = self.current_upstream(&desired.group, &desired.name)? else { continue };
             let object = self.actual.object("upstream", &desired.group, &desired.name);
             let mut difference = ObjectDiff::new(object.clone());
-            let url = difference.field("url", &current.common.url, Some(&desired.url), String::clone);
+            let url = difference.field("url", &current.common.url, Some(&desired.url));
             let credentials_of = self.sign_in(current, desired, &object, &mut difference)?.then_some(index);
             let mut fields = Box::new(settings(&desired.settings, current, &mut difference));
             fields.common.connection.url = url;
@@ -337,10 +311,9 @@ impl Planner<'_> {
             let upstream = Ref::Known(link.upstream_id);
             if desired.iter().any(|(desired, _)| *desired == upstream) {
                 order.push(upstream);
-                continue;
+            } else {
+                unlinks.push(unlink(self.actual, &object, link));
             }
-            let lines = vec![format!("- {object}: upstream {}", self.actual.upstream_name(link.upstream_id))];
-            unlinks.push(Step { action: Action::Unlink { link: link.id }, lines });
         }
         let is_late = |upstream: &Ref| matches!(upstream, Ref::New(_)) && self.foreign(registry, *upstream).is_some();
         let (late, early): (Vec<_>, Vec<_>) = desired.iter().partition(|(upstream, _)| is_late(upstream));

@@ -41,10 +41,10 @@ fn registry(id: u64, group_id: u64, name: &str, links: &[(u64, u64)]) -> FullReg
 fn actual() -> ServerState {
     let group = |id, path: &str| Group { id, path: path.to_owned(), created_at: Time::default() };
     ServerState {
-        confined_to: None,
         groups: vec![group(1, "default"), group(2, "a/b")],
         upstreams: vec![upstream(1, "hub"), upstream(2, "quay")],
         registries: vec![registry(7, 1, "ci", &[(11, 1), (12, 2)])],
+        ..ServerState::default()
     }
 }
 
@@ -65,6 +65,7 @@ fn an_unchanged_file_has_no_steps() {
     for text in [
         "",
         HUB,
+        "[[group]]\npath = 'default'\nrules = []",
         "[[registry]]\nname = 'ci'",
         "[[registry]]\nname = 'ci'\ngroup = '1'\nupstreams = ['hub', 'quay']",
         "[[registry]]\nname = 'ci'\ndescription = ''\nanonymous_pull = false",
@@ -291,6 +292,26 @@ fn rules_are_sent_as_a_whole() {
     let fields = Box::new(UpstreamSpec { rules: rules(desired), ..UpstreamSpec::default() });
     assert_eq!(plan.0[0].action, Action::UpdateUpstream { id: 1, fields, credentials_of: None });
     assert!(plan.to_string().contains("rule + deny a:1\n") && plan.to_string().contains("rule - allow b\n"), "{plan}");
+}
+
+#[test]
+fn the_rules_of_a_group_are_replaced_and_only_prune_removes_a_manual_pin() {
+    let pin = format!("pin a.io/b:1 to sha256:{}", "0".repeat(64));
+    let mut actual = actual();
+    actual.rules.insert(1, ["deny a.io/b", &pin].map(|text| Rule::from(&text.parse().unwrap())).into());
+    assert_eq!(lines("[[group]]\npath = 'default'", &actual), [""; 0]);
+
+    let text = "[[group]]\npath = 'default'\nrules = [{effect = 'deny', image = 'a.io/c', registry = 'ci'}]";
+    assert_eq!(
+        lines(text, &actual),
+        ["~ group default: rule + deny a.io/c in ci", "~ group default: rule - deny a.io/b"]
+    );
+    for (prune, removed) in [(false, vec![]), (true, vec![pin])] {
+        let plan = planned(text, &actual, Permission { prune, ..Permission::default() });
+        let Action::ChangeRules { change, .. } = &plan.0[0].action else { panic!("{plan}") };
+        assert_eq!((plan.0.len(), &change.remove), (1, &removed), "{plan}");
+    }
+    assert!(refused(&format!("{text}\n[[group]]\npath = '1'"), &actual).contains("group default"));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Plans the deletions of `roadstead apply --prune`.
 
-use roadstead_api::FullUpstream;
+use roadstead_api::{FullUpstream, RegistryUpstream};
 use roadstead_cli_common::text_forms::shown;
 
 use super::file::Desired;
@@ -24,8 +24,7 @@ pub(super) fn prune(desired: &Desired, actual: &ServerState) -> Vec<Step> {
         let mut left_as_they_are = desired.registries.iter().filter(|registry| registry.upstreams.is_none());
         let kept = left_as_they_are.any(|registry| {
             let current = actual.current_registry(&registry.group, &registry.name);
-            current
-                .is_some_and(|current| current.registry_upstreams.iter().any(|link| link.upstream_id == upstream.id()))
+            current.is_some_and(|current| current.link_to(upstream.id()).is_some())
         });
         // `--prune` also keeps an upstream that is shared with a group outside this file. That group's registry would
         // otherwise lose the upstream, and the group has no way to prevent this, because only the owner can declare an
@@ -49,10 +48,8 @@ pub(super) fn prune(desired: &Desired, actual: &ServerState) -> Vec<Step> {
         // Deleting a registry also deletes the upstreams that no other registry uses. The upstreams to keep are
         // therefore unlinked first.
         for link in &registry.registry_upstreams {
-            let kept = actual.upstreams.iter().any(|one| one.id() == link.upstream_id && is_declared(one));
-            if kept {
-                let lines = vec![format!("- {object}: upstream {}", actual.upstream_name(link.upstream_id))];
-                steps.push(Step { action: Action::Unlink { link: link.id }, lines });
+            if actual.upstream(link.upstream_id).is_some_and(is_declared) {
+                steps.push(unlink(actual, &object, link));
             }
         }
         let lines = vec![format!("- {object}")];
@@ -66,4 +63,10 @@ pub(super) fn prune(desired: &Desired, actual: &ServerState) -> Vec<Step> {
         }
     }
     steps
+}
+
+/// The step that removes an upstream from the registry that the plan calls `object`.
+pub(super) fn unlink(actual: &ServerState, object: &str, link: &RegistryUpstream) -> Step {
+    let name = actual.upstream(link.upstream_id).map_or_else(|| link.upstream_id.to_string(), |one| shown(one.name()));
+    Step { action: Action::Unlink { link: link.id }, lines: vec![format!("- {object}: upstream {name}")] }
 }

@@ -4,7 +4,6 @@ use std::fmt::Write as _;
 
 use roadstead_api::spec::upstream_settings;
 use roadstead_api::{FullRegistry, FullUpstream, Rule};
-use roadstead_cli_common::text_forms::shown;
 use roadstead_cli_common::upstream_table::written_value;
 use serde_json::{Value, json};
 
@@ -13,7 +12,7 @@ use super::server_state::ServerState;
 use crate::find::Named as _;
 
 const HEAD: &str = "\
-# Registries and upstreams, exported by `roadstead export` for `roadstead apply`. A setting whose key is left out is not changed.
+# Registries, upstreams and rules, exported by `roadstead export` for `roadstead apply`. A setting whose key is left out is not changed.
 # Passwords are not exported: set password_env or password_file where one must be sent.
 ";
 
@@ -26,14 +25,13 @@ pub(crate) fn file(actual: &ServerState, group: Option<u64>) -> Result<String, P
     for (at, one) in actual.upstreams.iter().enumerate().filter(|(_, one)| of_group(one.group())) {
         let has_same_name = |other: &&FullUpstream| other.group() == one.group() && other.name() == one.name();
         if let Some(first) = actual.upstreams[..at].iter().find(has_same_name) {
-            let object = format!("upstream {}/{}", shown(&actual.path(one.group())), shown(one.name()));
+            let object = actual.object("upstream", &one.group().to_string(), one.name());
             return Err(PlanError::Ambiguous { object, first: first.id(), second: one.id() });
         }
         upstream(&mut text, one, &actual.path(one.group()));
     }
     for one in actual.registries.iter().filter(|one| of_group(one.group())) {
-        let upstream = |id| actual.upstreams.iter().find(|upstream| upstream.id() == id);
-        let upstreams = one.registry_upstreams.iter().filter_map(|link| upstream(link.upstream_id));
+        let upstreams = one.registry_upstreams.iter().filter_map(|link| actual.upstream(link.upstream_id));
         let names: Vec<String> = upstreams
             .map(|upstream| match quoted(upstream.name()) {
                 name if upstream.group() == one.group() => name,
@@ -41,6 +39,9 @@ pub(crate) fn file(actual: &ServerState, group: Option<u64>) -> Result<String, P
             })
             .collect();
         registry(&mut text, one, &names, &actual.path(one.group()));
+    }
+    for (id, own) in actual.rules.iter().filter(|(id, _)| of_group(**id)) {
+        let _ = writeln!(text, "\n[[group]]\npath = {}\nrules = {}", quoted(&actual.path(*id)), rules(own));
     }
     Ok(text)
 }
@@ -88,7 +89,6 @@ fn registry(text: &mut String, registry: &FullRegistry, upstreams: &[String], gr
     line(text, "prefix", registry.prefix.as_deref().unwrap_or_default());
     let _ = writeln!(text, "official_images = {}", registry.official_images);
     let _ = writeln!(text, "upstreams = [{}]", upstreams.join(", "));
-    let _ = writeln!(text, "rules = {}", rules(&registry.rules));
 }
 
 fn rules(rules: &[Rule]) -> String {
@@ -112,8 +112,7 @@ fn quoted(text: &str) -> String {
         let escaped: String = text
             .chars()
             .map(|c| match c {
-                '"' => "\\\"".to_owned(),
-                '\\' => "\\\\".to_owned(),
+                '"' | '\\' => format!("\\{c}"),
                 c if c.is_control() => format!("\\u{:04X}", u32::from(c)),
                 c => c.to_string(),
             })

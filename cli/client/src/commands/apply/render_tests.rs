@@ -3,10 +3,17 @@ use roadstead_api::{Effect, Group, OnError, OnNotFound, Registry, RegistryUpstre
 
 use super::*;
 use crate::commands::apply::file::parse;
-use crate::commands::apply::plan::{Permission, plan};
+use crate::commands::apply::plan::plan;
+use crate::commands::apply::steps::Permission;
 
 fn group(id: u64, path: &str) -> Group {
     Group { id, path: path.to_owned(), created_at: Time::default() }
+}
+
+fn group_rules() -> Vec<Rule> {
+    let pin = format!("pin a.io/b:1 to sha256:{}", "0".repeat(64));
+    let texts = ["replace a.io/** with b.io/c/** in \"my ci\" from 2030-01-01 for shop", "cooldown ** 3d strict", &pin];
+    texts.map(|text| Rule::from(&text.parse().unwrap())).into()
 }
 
 /// Arbitrary server state, with names that need quoting.
@@ -17,6 +24,7 @@ fn any_actual() -> impl Strategy<Value = ServerState> {
         .prop_map(|(upstreams, registries)| ServerState {
             confined_to: None,
             groups: vec![group(1, "default"), group(2, "a/b")],
+            rules: [(1, group_rules()), (2, Vec::new())].into(),
             upstreams: (1..)
                 .zip(upstreams)
                 .map(|(id, (name, description, cache_validity_seconds, stale_if_error_seconds, next, username))| {
@@ -85,7 +93,8 @@ proptest! {
         let desired = parse(&text, &|_| None).map_err(|error| TestCaseError::fail(format!("{error}\n{text}")))?;
         let permission = Permission { prune, ..Permission::default() };
         let planned = plan(&desired, &actual, permission).map_err(|error| TestCaseError::fail(error.to_string()))?;
-        prop_assert!(planned.is_empty(), "{}\n{}", planned, text);
+        prop_assert!(planned.0.is_empty(), "{}\n{}", planned, text);
+        prop_assert_eq!(&desired.rules[0].rules, &Some(group_rules()));
         prop_assert_eq!(desired.upstreams.len(), actual.upstreams.len());
         prop_assert_eq!(desired.registries.len(), actual.registries.len());
     }
@@ -115,6 +124,7 @@ fn an_export_is_readable() {
     let actual = ServerState {
         confined_to: None,
         groups: vec![group(1, "default")],
+        rules: [(1, Vec::new())].into(),
         upstreams: vec![upstream],
         registries: vec![registry],
     };
@@ -149,6 +159,9 @@ anonymous_pull = false
 prefix = \"\"
 official_images = false
 upstreams = [\"hub\"]
+
+[[group]]
+path = \"default\"
 rules = []
 ";
     assert_eq!(file(&actual, Some(1)).unwrap().strip_prefix(HEAD).unwrap(), expected);

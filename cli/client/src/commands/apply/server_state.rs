@@ -1,10 +1,12 @@
 //! The objects that currently exist on the server, which `roadstead apply` compares with its file.
 
-use roadstead_api::{FullRegistry, FullUpstream, Group, Role, v1};
+use std::collections::BTreeMap;
+
+use roadstead_api::{FullRegistry, FullUpstream, Group, GroupName, Role, Rule, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::shown;
 
-use crate::error::ClientError;
+use crate::error::Result;
 use crate::find::Named as _;
 
 /// The groups, registries and upstreams on the server that the caller's API token may see.
@@ -12,19 +14,30 @@ use crate::find::Named as _;
 pub(crate) struct ServerState {
     /// The ID of the only group that the caller's API token may change. `None` if the token may change all groups.
     pub(super) confined_to: Option<u64>,
-    pub(super) groups: Vec<Group>,
+    pub(crate) groups: Vec<Group>,
+    /// The rules and pins of each group that the token may change, by its ID.
+    pub(super) rules: BTreeMap<u64, Vec<Rule>>,
     pub(super) registries: Vec<FullRegistry>,
     pub(super) upstreams: Vec<FullUpstream>,
 }
 
 impl ServerState {
-    pub(crate) async fn fetch(api: &Api) -> Result<Self, ClientError> {
+    pub(crate) async fn fetch(api: &Api) -> Result<Self> {
         let groups = api.list("list groups", v1::LIST_GROUPS).await?;
         let registries = api.list("list registries", v1::LIST_REGISTRIES.unfiltered()).await?;
         let upstreams = api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await?;
         let caller = api.call("find the token's group", v1::WHOAMI).await?;
+        let confined_to = (caller.role != Role::Admin).then_some(caller.group_id);
+        let mut rules = BTreeMap::new();
+        for group in groups.iter().filter(|group| confined_to.is_none_or(|own| own == group.id)) {
+            rules.insert(
+                group.id,
+                api.call("list rules", v1::LIST_GROUP_RULES.id(GroupName::Id(group.id))).await?.into_value(),
+            );
+        }
         Ok(Self {
-            confined_to: (caller.role != Role::Admin).then_some(caller.group_id),
+            confined_to,
+            rules,
             groups: groups.into_value(),
             registries: registries.into_value(),
             upstreams: upstreams.into_value(),
@@ -38,10 +51,6 @@ impl ServerState {
             return Some(number);
         }
         self.groups.iter().find(|group| group.path == name).map(|group| group.id)
-    }
-
-    pub(crate) fn has_group(&self, id: u64) -> bool {
-        self.groups.iter().any(|group| group.id == id)
     }
 
     /// Returns the path of a group that is given by ID or path, so that both forms can be compared.
@@ -59,9 +68,8 @@ impl ServerState {
         self.registries.iter().find(|registry| registry.group() == group && registry.name() == name)
     }
 
-    pub(super) fn upstream_name(&self, id: u64) -> String {
-        let found = self.upstreams.iter().find(|upstream| upstream.id() == id);
-        found.map_or_else(|| id.to_string(), |upstream| shown(upstream.name()))
+    pub(super) fn upstream(&self, id: u64) -> Option<&FullUpstream> {
+        self.upstreams.iter().find(|upstream| upstream.id() == id)
     }
 
     pub(super) fn path(&self, group: u64) -> String {

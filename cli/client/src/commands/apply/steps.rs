@@ -3,11 +3,28 @@
 use std::collections::HashMap;
 use std::fmt;
 
-use roadstead_api::{FullRegistryFields, FullUpstream, RegistryFields, UpstreamSpec};
+use roadstead_api::{FullRegistryFields, FullUpstream, RegistryFields, RuleChange, UpstreamSpec};
+
+// The kinds of change that `apply` makes only if the user sets a flag. Not a doc comment: clap would print it.
+#[derive(Debug, Clone, Copy, Default, clap::Args)]
+pub(crate) struct Permission {
+    /// Delete objects that the file does not contain, in the groups that it names
+    #[arg(long)]
+    pub(crate) prune: bool,
+    /// Confirm the deletions of --prune
+    #[arg(long, requires = "prune")]
+    pub(crate) yes: bool,
+    /// Send all passwords that the file names
+    #[arg(long)]
+    pub(crate) rotate_passwords: bool,
+    /// Let clients without a token pull from upstreams of other groups, where the file combines them with `anonymous_pull`
+    #[arg(long)]
+    pub(crate) open_shared_upstreams: bool,
+}
 
 /// Refers to a registry or an upstream: by its ID if it exists, or by its index in the file if an earlier step creates
 /// it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ref {
     Known(u64),
     New(usize),
@@ -26,6 +43,10 @@ impl Ref {
 
 #[derive(Debug, PartialEq)]
 pub(super) enum Action {
+    ChangeRules {
+        group: String,
+        change: RuleChange,
+    },
     /// Creates a registry. `index` is its position among the `[[registry]]` tables of the file.
     CreateRegistry {
         index: usize,
@@ -80,14 +101,10 @@ pub(crate) struct Step {
 }
 
 /// The changes that `roadstead apply` will make, in the order of execution.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Debug, PartialEq)]
 pub(crate) struct Plan(pub(super) Vec<Step>);
 
 impl Plan {
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     pub(crate) fn deletions(&self) -> usize {
         let deletes =
             |step: &&Step| matches!(step.action, Action::DeleteRegistry { .. } | Action::DeleteUpstream { .. });
@@ -96,10 +113,6 @@ impl Plan {
 
     pub(crate) fn creates_registries(&self) -> bool {
         self.0.iter().any(|step| matches!(step.action, Action::CreateRegistry { .. }))
-    }
-
-    pub(crate) fn steps(&self) -> usize {
-        self.0.len()
     }
 
     /// The lines that describe all steps, in order.

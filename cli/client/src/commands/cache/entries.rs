@@ -6,7 +6,7 @@ use roadstead_cli_common::text_forms::UNKNOWN;
 use roadstead_proto::image_reference::{ImageReference, without_registry};
 use serde_json::json;
 
-use crate::error::ClientError;
+use crate::error::Result;
 use crate::find::{self, ImageNames, Named as _};
 use crate::names::Names;
 use crate::output::{Column, CommandOutput, cell, rows, short_image, size, time_or};
@@ -19,7 +19,7 @@ pub struct ListFlags {
     /// Only those of this upstream, by number or name
     upstream: Option<String>,
     /// Only those of the upstreams of this registry, by number or name
-    #[arg(long, value_name = "REGISTRY")]
+    #[arg(long)]
     registry: Option<String>,
     /// Also list layers and configurations
     #[arg(long)]
@@ -64,7 +64,7 @@ fn parts(entry: &CacheEntry) -> (&str, &str, &str) {
     (repository, kind, reference)
 }
 
-pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result<CommandOutput, ClientError> {
+pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result {
     let ListFlags { upstream, registry, layers, search, reserved, limit } = flags;
     let mut upstreams = match &upstream {
         Some(name) => {
@@ -84,7 +84,7 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result<CommandOutput, C
     let search = search.map(path_part);
     let layers = layers || search.as_ref().is_some_and(|search| search.contains(':') || search.contains("/blobs/"));
     let names = Names::of_groups(api).await?.with_upstreams(api).await?;
-    let find = async |query: &CacheEntryQuery, most: usize| -> Result<Vec<ListedEntry>, ClientError> {
+    let find = async |query: &CacheEntryQuery, most: usize| -> Result<Vec<ListedEntry>> {
         let mut all = Vec::new();
         for one in &upstreams {
             let action = format!("list the cache entries of `{}`", names.upstream(one.id()));

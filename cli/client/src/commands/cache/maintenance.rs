@@ -5,10 +5,10 @@ use roadstead_api::{Garbage, GarbageFields, Scrub, v1};
 use roadstead_cli_common::api::Api;
 use serde_json::json;
 
-use crate::error::ClientError;
+use crate::error::{ClientError, Result};
 use crate::output::{CommandOutput, ProgressLine, cell, size};
 
-pub(crate) async fn collect_garbage(api: &Api, is_dry_run: bool) -> Result<CommandOutput, ClientError> {
+pub(crate) async fn collect_garbage(api: &Api, is_dry_run: bool) -> Result {
     let mut last = Garbage::default();
     let progress = ProgressLine::new();
     let fields = GarbageFields { dry_run: Some(is_dry_run) };
@@ -19,7 +19,18 @@ pub(crate) async fn collect_garbage(api: &Api, is_dry_run: bool) -> Result<Comma
     lines.await?;
     progress.end();
     finished("the garbage collection", last.is_complete, last.error.as_deref())?;
-    let mut text = if is_dry_run { planned(&last) } else { deleted(&last) };
+    let (objects, bytes) = (last.unknown_objects, size(last.unknown_bytes));
+    let mut text = if is_dry_run {
+        format!("Would delete {objects} objects that nothing refers to ({bytes}). Nothing was deleted.\n")
+    } else {
+        format!("Deleted {objects} objects that nothing referred to ({bytes}).\n")
+    };
+    if !is_dry_run && last.reclaimable_bytes > 0 {
+        text += &format!(
+            "{} are deleted as soon as no client reads them. If they stay, the server's log has the cause.\n",
+            size(last.reclaimable_bytes)
+        );
+    }
     if last.young_bytes > 0 {
         let young = size(last.young_bytes);
         text.push_str(&format!(
@@ -29,26 +40,9 @@ pub(crate) async fn collect_garbage(api: &Api, is_dry_run: bool) -> Result<Comma
     Ok(CommandOutput::new(text, json!(last)))
 }
 
-fn planned(garbage: &Garbage) -> String {
-    let bytes = size(garbage.unknown_bytes);
-    format!("Would delete {} objects that nothing refers to ({bytes}). Nothing was deleted.\n", garbage.unknown_objects)
-}
-
-fn deleted(garbage: &Garbage) -> String {
-    let waiting = match garbage.reclaimable_bytes {
-        0 => String::new(),
-        bytes => format!(
-            "{} are deleted as soon as no client reads them. If they stay, the server's log has the cause.\n",
-            size(bytes)
-        ),
-    };
-    let bytes = size(garbage.unknown_bytes);
-    format!("Deleted {} objects that nothing referred to ({bytes}).\n{waiting}", garbage.unknown_objects)
-}
-
 /// Checks how the progress stream of a long operation ended. If the stream ends early and without an error, the server
 /// has stopped.
-fn finished(work: &'static str, is_complete: bool, error: Option<&str>) -> Result<(), ClientError> {
+fn finished(work: &'static str, is_complete: bool, error: Option<&str>) -> Result<()> {
     match error {
         Some(error) => Err(ClientError::Interrupted(work, cell(error))),
         None if !is_complete => Err(ClientError::Interrupted(work, "the server has stopped".to_owned())),
@@ -56,7 +50,7 @@ fn finished(work: &'static str, is_complete: bool, error: Option<&str>) -> Resul
     }
 }
 
-pub(crate) async fn scrub(api: &Api, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
+pub(crate) async fn scrub(api: &Api, say: impl Fn(CommandOutput)) -> Result<()> {
     let mut last = Scrub::default();
     let mut damaged = Vec::new();
     let progress = ProgressLine::new();

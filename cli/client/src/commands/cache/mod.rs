@@ -7,7 +7,7 @@ use roadstead_api::{GroupName, STORAGE_USES_MAX, Storage, StorageGrouping, Stora
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
 
-use crate::error::ClientError;
+use crate::error::Result;
 use crate::names::{NamedColumn, Names};
 use crate::output::{CommandOutput, cell, optional, rows, size, time};
 use crate::shared_upstreams;
@@ -22,8 +22,8 @@ pub enum Command {
         #[arg(long, value_name = "OBJECT", default_value = "image", value_parser = named(StorageGrouping::ALL, StorageGrouping::name))]
         by: StorageGrouping,
         /// Only this group, by number or path
-        #[arg(long, value_name = "GROUP")]
-        group: Option<String>,
+        #[arg(long)]
+        group: Option<GroupName>,
     },
     /// Delete what nothing refers to
     Gc {
@@ -37,7 +37,7 @@ pub enum Command {
     TakeOver,
 }
 
-pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
+pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Result<()> {
     say(match command {
         Command::Gc { dry_run } => maintenance::collect_garbage(api, dry_run).await?,
         Command::Scrub => return maintenance::scrub(api, say).await,
@@ -45,11 +45,11 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
             api.call("take over the object store", v1::TAKE_OVER_STORAGE).await?;
             let text = "The object store belongs to this cluster. Images of a former owner are deleted within two days, and its backups as new \
                         ones are written.\n";
-            CommandOutput::new(text.to_owned(), serde_json::json!({}))
+            CommandOutput::new(text, serde_json::json!({}))
         }
         Command::List(flags) => entries::list(api, flags).await?,
         Command::Du { by, group } => {
-            let query = StorageQuery { group_id: group.as_deref().map(GroupName::from), group_by: Some(by) };
+            let query = StorageQuery { group_id: group, group_by: Some(by) };
             let storage = api.call("show the space in use", v1::SHOW_STORAGE.fields(&query)).await?;
             let names = Names::load(api).await?;
             CommandOutput::new(space(&storage, &names), storage.into_json()).and(&shared_upstreams::note(api).await?)
@@ -70,7 +70,7 @@ fn space(storage: &Storage, names: &Names) -> String {
             (None, Some(id)) => format!("upstream {}", names.upstream(id)),
             (None, None) => format!("group {}", names.group(usage.group_id)),
         }),
-        ("IMAGE", |usage, _| optional(usage.image.as_ref())),
+        ("IMAGE", |usage, _| optional(usage.name.as_ref())),
     ];
     let mut text = if storage.uses.is_empty() {
         "Nothing is stored.\n".to_owned()

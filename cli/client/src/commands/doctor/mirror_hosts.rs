@@ -1,7 +1,9 @@
 //! The checks of `roadstead doctor` that concern public registry hosts such as `docker.io`. They report a host that no
 //! upstream mirrors, although clients request its images or an upstream's image patterns refer to it.
 
-use roadstead_api::{AuditQuery, FullRegistry, FullUpstream, RecordBody, Time, UNKNOWN_NAMESPACE, WITHOUT_PATH, v1};
+use roadstead_api::{
+    AuditQuery, FullRegistry, FullUpstream, GroupName, RecordBody, Time, UNKNOWN_NAMESPACE, WITHOUT_PATH, v1,
+};
 use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::configuration::registry::RegistryId;
@@ -14,28 +16,18 @@ use roadstead_proto::text::shell_word;
 
 use super::Check;
 use super::Outcome::{Failed, Info};
-use crate::error::ClientError;
+use crate::error::{ClientError, Result};
 use crate::find::Named as _;
-use crate::names;
 use crate::output::{cell, seconds};
-use crate::runtimes::Address;
-use crate::runtimes::HUB;
+use crate::runtimes::{Address, HUB};
 
 /// Maximum number of refused requests to read from the audit log, newest first.
 const REFUSALS_READ: usize = 100;
 
-/// The upstreams of a registry, in no particular order. Empty if they cannot be read; another check reports that error.
-pub(super) async fn upstreams(api: &Api, registry: &FullRegistry) -> Vec<UpstreamSettings> {
-    let all = names::all::<FullUpstream>(api).await;
-    let is_linked =
-        |upstream: &&FullUpstream| registry.registry_upstreams.iter().any(|link| link.upstream_id == upstream.id());
-    all.iter().flat_map(|all| all.iter()).filter(is_linked).filter_map(FullUpstream::naming).collect()
-}
-
 /// Searches the audit log for recent mirror requests that were refused because no upstream serves the requested host,
 /// such as `quay.io`. Reports each host that still has no upstream. Reports nothing if the caller may not read the
 /// audit log.
-pub(super) async fn refused_mirror_requests(api: &Api, registry: &FullRegistry, implies_hub: bool) -> Vec<Check> {
+pub(super) async fn refused_mirror_requests(api: &Api, registry: &FullRegistry) -> Vec<Check> {
     let from = Time::from(SystemClock.now().before(limits::FAILURES_SHOWN_FOR)).to_string();
     let mut records = Vec::new();
     // Docker Hub is queried separately. Only a limited number of audit records is read, and refusals for other hosts
@@ -62,7 +54,7 @@ pub(super) async fn refused_mirror_requests(api: &Api, registry: &FullRegistry, 
         // out unrelated errors: those begin with the name of an upstream, and a user could give an upstream a name that
         // begins with the same words.
         let Ok(name) = cause.trim_end_matches(WITHOUT_PATH).parse::<Namespace>() else { continue };
-        if known.iter().any(|known| known == name.as_str()) || implies_hub && cause == HUB {
+        if known.iter().any(|known| known == name.as_str()) {
             continue;
         }
         known.push(name.to_string());
@@ -85,8 +77,7 @@ pub(super) async fn refused_mirror_requests(api: &Api, registry: &FullRegistry, 
 /// `library/alpine`.
 pub(super) fn patterns(upstreams: &[UpstreamSettings]) -> Vec<Check> {
     let is_meant_for_hub = |pattern: &&ImagePattern| {
-        let is_short =
-            UpstreamSettings::implies_hub(upstreams.iter()) && pattern.at(&[Namespace::docker_hub()]).is_some();
+        let is_short = upstreams.len() == 1 && pattern.at(&[Namespace::docker_hub()]).is_some();
         is_short || pattern.as_str().starts_with("docker.io/")
     };
     let warning = |upstream: &UpstreamSettings| {
@@ -103,14 +94,22 @@ pub(super) fn patterns(upstreams: &[UpstreamSettings]) -> Vec<Check> {
     upstreams.iter().filter(|upstream| !upstream.is_docker_hub()).filter_map(warning).collect()
 }
 
+/// Warns of rules that match no pull, as happens when an upstream is renamed or gets another `stands_for`.
+pub(super) async fn rules_without_upstream(api: &Api, group: u64, upstreams: &[FullUpstream]) -> Vec<Check> {
+    let rules = api.call("list the rules", v1::LIST_GROUP_RULES.id(GroupName::Id(group))).await;
+    let Ok(rules) = rules else { return Vec::new() };
+    let hosts: Vec<_> = upstreams.iter().filter_map(|one| Some(one.naming()?.host())).collect();
+    let rules = rules.iter().filter_map(|rule| rule.to_domain().ok());
+    let unmatched = rules.filter(|rule| !hosts.iter().any(|host| rule.image.may_be_at(host)));
+    unmatched
+        .map(|rule| Check::new("rules", Info, format!("warning: no upstream stands for the host in `{}`", cell(rule))))
+        .collect()
+}
+
 /// Converts the image name of `--pull` to the name that is requested from the virtual registry, without the server's
 /// host and the registry's path prefix. Also returns whether the image may come from Docker Hub, which is the case
 /// unless its name has another host.
-pub(super) fn pulled(
-    name: &str,
-    address: &Address,
-    upstreams: &[UpstreamSettings],
-) -> Result<(String, bool), ClientError> {
+pub(super) fn pulled(name: &str, address: &Address, upstreams: &[UpstreamSettings]) -> Result<(String, bool)> {
     let image: ImageReference = name.parse().map_err(|_| ClientError::NoImage(name.to_owned()))?;
     let image =
         image.with_prefix(|prefix| (prefix == address.path).then_some(RegistryId(address.registry))).unwrap_or(image);

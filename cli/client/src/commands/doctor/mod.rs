@@ -8,19 +8,18 @@ use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
 use roadstead_api::{Backups, Expiry, FullRegistry, FullUpstream, Role, v1};
-use roadstead_cli_common::api::{Api, Readiness, Received};
+use roadstead_cli_common::api::{Api, Readiness};
 use roadstead_cli_common::dependency_confusion::{self, OrderedUpstream};
 use roadstead_cli_common::exit::sentence;
 use roadstead_cli_common::text_forms::{LINE_WIDTH, shown, wrapped};
 use roadstead_proto::clock::{Clock as _, SystemClock};
-use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::limits::EXPIRY_WARNING_DAYS;
-use roadstead_proto::text::shell_word;
+use roadstead_proto::text::{counted, shell_word};
 use roadstead_proto::time::Timestamp;
 use serde_json::json;
 
 use self::Outcome::{Failed, Info, Passed};
-use crate::error::ClientError;
+use crate::error::{ClientError, Result};
 use crate::find::{Named as _, registry};
 use crate::names::{self, Names};
 use crate::output::{CommandOutput, cell, time};
@@ -41,7 +40,7 @@ configuration uses Roadstead as a mirror, else with the prefix.";
 #[derive(Debug, clap::Args)]
 pub struct Flags {
     /// The registry that clients should use, by number or name [default: number 1, or the only one that the token sees]
-    #[arg(long, value_name = "REGISTRY")]
+    #[arg(long)]
     registry: Option<String>,
     /// Pull this image, named as for `docker pull`, and verify that the server has served it
     #[arg(long, value_name = "IMAGE")]
@@ -98,9 +97,16 @@ pub async fn run(
     flags: Flags,
     variable: &impl Fn(&str) -> Option<OsString>,
     say: impl Fn(CommandOutput),
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let machine = this_machine(variable);
-    let (mut checks, registry, names) = server(api, flags.registry.as_deref()).await;
+    let mut checks = Vec::new();
+    let (registry, names) = match server(api, flags.registry.as_deref(), &mut checks).await {
+        Ok((registry, names)) => (Some(registry), names),
+        Err(failed) => {
+            checks.push(failed);
+            (None, Names::default())
+        }
+    };
     // `address` is used to check the container clients and to suggest a configuration for them. If the virtual registry
     // could not be fetched, the address is built from the ID in `--registry`. Without such an ID, it is built for
     // registry 1, which every server creates on its first start.
@@ -114,15 +120,21 @@ pub async fn run(
         .collect();
     let mut upstreams = Vec::new();
     if let Some(registry) = &registry {
-        upstreams = mirror_hosts::upstreams(api, registry).await;
-        checks.extend(mirror_hosts::patterns(&upstreams));
-        let implies_hub = UpstreamSettings::implies_hub(upstreams.iter());
-        checks.extend(mirror_hosts::refused_mirror_requests(api, registry, implies_hub).await);
+        match api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await {
+            Ok(all) => {
+                let linked = all.iter().filter(|upstream| registry.link_to(upstream.id()).is_some());
+                upstreams = linked.filter_map(FullUpstream::naming).collect();
+                checks.extend(upstream_checks(&all, registry, flags.registry.is_none(), &names));
+                checks.extend(mirror_hosts::patterns(&upstreams));
+                checks.extend(mirror_hosts::rules_without_upstream(api, registry.group(), &all).await);
+            }
+            Err(error) => checks.push(Check::failed("upstreams", &error)),
+        }
+        checks.extend(mirror_hosts::refused_mirror_requests(api, registry).await);
     }
-    let mirror = registry.as_ref().map(|registry| MirrorCheck::of(registry, &upstreams, &names));
-    checks.extend(
-        installed.iter().map(|(runtime, program, leads)| client((*runtime, program), leads, &address, mirror.as_ref())),
-    );
+    for (runtime, program, leads) in &installed {
+        checks.push(client(*runtime, program, leads, &address, registry.as_ref(), &names));
+    }
     if installed.is_empty() {
         checks.push(Check::new("clients", Info, "docker, podman and ctr are not installed"));
     }
@@ -135,14 +147,13 @@ pub async fn run(
                     let MirrorState::Here { path, .. } = leads else { return false };
                     *may_be_of_hub
                         && leads.hub()
-                        && mirror
+                        && registry
                             .as_ref()
-                            .is_none_or(|mirror| mirror.answers(runtime.names_registry(program), *path, HUB))
+                            .is_none_or(|registry| mirrors(registry, runtime.names_registry(program), *path, HUB))
                 });
                 let words =
                     if by_hub { runtime.pull_of_hub(&machine, image) } else { runtime.pull_by_prefix(&address, image) };
-                pull::pull(api, address.registry, image, &pull::PullingClient { program, words, uses_mirror: by_hub })
-                    .await
+                pull::pull(api, address.registry, image, program, &words, by_hub).await
             }
             None => Check::new("pull", Failed, "the selected client is not installed"),
         });
@@ -171,48 +182,29 @@ fn readiness_checks(url: &str, readiness: &Readiness, now: Timestamp) -> Vec<Che
     checks
 }
 
-/// Checks the server and the selected registry. Skips checks that depend on a failed one.
-async fn server(api: &Api, name: Option<&str>) -> (Vec<Check>, Option<Received<FullRegistry>>, Names) {
-    let mut checks = Vec::new();
-    match api.readiness("check the server").await {
-        Ok(readiness) => checks.extend(readiness_checks(api.url(), &readiness, SystemClock.now())),
-        Err(error) => return (vec![Check::failed("server", &error)], None, Names::default()),
+/// Checks the server and the selected registry, and appends the results to `checks`. A failed check that the later ones
+/// depend on is returned as the error.
+async fn server(api: &Api, name: Option<&str>, checks: &mut Vec<Check>) -> Result<(FullRegistry, Names), Check> {
+    let readiness = api.readiness("check the server").await.map_err(|error| Check::failed("server", &error))?;
+    checks.extend(readiness_checks(api.url(), &readiness, SystemClock.now()));
+
+    let caller = api.call("check the token", v1::WHOAMI).await.map_err(|error| Check::failed("token", &error))?;
+    checks.push(Check::new("token", Passed, format!("`{}` has the role {}", cell(&caller.name), caller.role)));
+    if caller.role == Role::Admin {
+        checks.push(backups(api).await);
     }
-    match api.call("check the token", v1::WHOAMI).await {
-        Ok(caller) => {
-            let says = format!("`{}` has the role {}", cell(&caller.name), caller.role);
-            checks.push(Check::new("token", Passed, says));
-            if caller.role == Role::Admin {
-                checks.push(backups(api).await);
-            }
-        }
-        Err(error) => {
-            checks.push(Check::failed("token", &error));
-            return (checks, None, Names::default());
-        }
-    }
+
     // An error is ignored here. If groups and registries cannot be listed, the registry check below fails too and
     // reports it.
     let names = async { Names::of_groups(api).await?.with_registries(api).await }.await.unwrap_or_default();
     checks.extend(expiries(api, &names).await);
-    match registry(api, name).await {
-        Ok(found) => {
-            let upstreams = found.registry_upstreams.len();
-            let open = if found.needs_token { "pulls need a token" } else { "pulls need no token" };
-            let says = format!(
-                "registry `{}` has {upstreams} upstream{}; {open}",
-                names.registry(found.id()),
-                if upstreams == 1 { "" } else { "s" }
-            );
-            checks.push(Check::new("registry", if upstreams > 0 { Passed } else { Failed }, says));
-            checks.extend(upstream_checks(api, &found, name.is_none(), &names).await);
-            (checks, Some(found), names)
-        }
-        Err(error) => {
-            checks.push(Check::failed("registry", &error));
-            (checks, None, names)
-        }
-    }
+
+    let found = registry(api, name).await.map_err(|error| Check::failed("registry", &error))?.into_value();
+    let upstreams = found.registry_upstreams.len() as u64;
+    let open = if found.needs_token { "pulls need a token" } else { "pulls need no token" };
+    let says = format!("registry `{}` has {}; {open}", names.registry(found.id()), counted(upstreams, "upstream"));
+    checks.push(Check::new("registry", if upstreams > 0 { Passed } else { Failed }, says));
+    Ok((found, names))
 }
 
 /// Checks that the metadata has a recent backup. In a cluster with several regions, this covers only the region of the
@@ -260,16 +252,12 @@ async fn expiries(api: &Api, names: &Names) -> Vec<Check> {
 /// Also warns of dependency confusion. If a private upstream is tried before a public one, a pull of a private image
 /// can fall through to a public image of the same name. The private upstream's `owns` setting prevents that by
 /// reserving its image names. The warning does not fail the check, because the setup may be intended.
-async fn upstream_checks(api: &Api, registry: &FullRegistry, of_all: bool, names: &Names) -> Vec<Check> {
-    let all = match api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await {
-        Ok(all) => all,
-        Err(error) => return vec![Check::failed("upstreams", &error)],
-    };
+fn upstream_checks(all: &[FullUpstream], registry: &FullRegistry, of_all: bool, names: &Names) -> Vec<Check> {
     let mut links = registry.registry_upstreams.clone();
     links.sort_by_key(|link| link.position);
     let upstreams = links.iter().filter_map(|link| all.iter().find(|upstream| upstream.id() == link.upstream_id));
-    let labels = names.labels(&all);
-    let is_checked = |upstream: &&FullUpstream| of_all || links.iter().any(|link| link.upstream_id == upstream.id());
+    let labels = names.labels(all);
+    let is_checked = |upstream: &&FullUpstream| of_all || registry.link_to(upstream.id()).is_some();
     let failing = all.iter().filter(is_checked).filter_map(|upstream| {
         let says = upstream_failure::sentence(&names::name(&labels, upstream.id()), upstream.failure.as_ref()?);
         Some(Check::new("upstream", Failed, says))
@@ -284,49 +272,23 @@ async fn upstream_checks(api: &Api, registry: &FullRegistry, of_all: bool, names
     failing.chain(dependency_confusion::warnings(ordered).into_iter().map(check)).collect()
 }
 
-/// Describes for which public registries a virtual registry can act as a mirror.
-struct MirrorCheck {
-    registry: String,
-    /// Hosts of the registries that it mirrors, such as `docker.io`.
-    names: Vec<String>,
-    /// Whether the registry's only upstream is assumed to be Docker Hub. That is the case if the registry has a single
-    /// upstream, and no mirrored host is configured for it. The assumption applies only if the client's mirror URL
-    /// includes the registry's path prefix.
-    implies_hub: bool,
-    /// Whether this registry is the server's default (the `mirror_registry` setting). The default registry serves a
-    /// request if the URL path has no registry prefix.
-    is_default: bool,
-    needs_token: bool,
-}
-
-impl MirrorCheck {
-    fn of(registry: &FullRegistry, upstreams: &[UpstreamSettings], names: &Names) -> Self {
-        Self {
-            registry: names.registry(registry.id()),
-            implies_hub: UpstreamSettings::implies_hub(upstreams.iter()),
-            names: registry.mirrors.clone(),
-            is_default: registry.default_mirror,
-            needs_token: registry.needs_token,
-        }
-    }
-
-    /// Whether this registry serves a client's mirror requests for the host `name`, such as `docker.io`. `sends_name`
-    /// is true if the client passes that host in the `?ns=` query parameter.
-    fn answers(&self, sends_name: bool, path: MirrorPath, name: &str) -> bool {
-        let has_prefix = path == MirrorPath::Prefix;
-        let is_implied = name == HUB && self.implies_hub && has_prefix;
-        let has_name = is_implied || name == containerd_hosts_toml::ANY || self.names.iter().any(|known| known == name);
-        (has_prefix || self.is_default) && (!sends_name || has_name)
-    }
+/// Whether `registry` serves a client's mirror requests for `host`, such as `docker.io`. `sends_host` is true if the
+/// client passes that host in the `?ns=` query parameter. A request without a registry prefix in its path is served by
+/// the server's default registry (the `mirror_registry` setting).
+fn mirrors(registry: &FullRegistry, sends_host: bool, path: MirrorPath, host: &str) -> bool {
+    let has_host = host == containerd_hosts_toml::ANY || registry.mirrors.iter().any(|known| known == host);
+    (path == MirrorPath::Prefix || registry.default_mirror) && (!sends_host || has_host)
 }
 
 /// Checks whether a container client on this machine is configured to pull through Roadstead. If it is not, the check
 /// does not fail, because that may be intended.
 fn client(
-    (runtime, program): (Runtime, &Path),
+    runtime: Runtime,
+    program: &Path,
     leads: &io::Result<MirrorState>,
     address: &Address,
-    mirror: Option<&MirrorCheck>,
+    mirror: Option<&FullRegistry>,
+    names: &Names,
 ) -> Check {
     if runtime == Runtime::Docker && leads.is_ok() && mirror.is_some_and(|mirror| mirror.needs_token) {
         let says = format!(
@@ -336,18 +298,18 @@ fn client(
         return Check::new(runtime.name(), Info, says);
     }
     match leads {
-        Ok(MirrorState::Here { names, by, path }) => {
-            let says = format!("it pulls images of {}, by `{by}`, through Roadstead", names.join(", "));
+        Ok(MirrorState::Here { names: hosts, by, path }) => {
+            let says = format!("it pulls images of {}, by `{by}`, through Roadstead", hosts.join(", "));
             let here = Check::new(runtime.name(), Passed, says);
             let Some(mirror) = mirror else { return here };
-            let sends_name = runtime.names_registry(program);
+            let sends_host = runtime.names_registry(program);
             let missing: Vec<&str> =
-                names.iter().map(String::as_str).filter(|name| !mirror.answers(sends_name, *path, name)).collect();
-            let (registry, missing) = match missing.as_slice() {
-                [] => return here,
-                missing => (&mirror.registry, missing.join(", ")),
-            };
-            if *path == MirrorPath::Root && !mirror.is_default {
+                hosts.iter().map(String::as_str).filter(|host| !mirrors(mirror, sends_host, *path, host)).collect();
+            if missing.is_empty() {
+                return here;
+            }
+            let (registry, missing) = (names.registry(mirror.id()), missing.join(", "));
+            if *path == MirrorPath::Root && !mirror.default_mirror {
                 let says =
                     format!("its `{by}` uses the registry of `serve --mirror-registry`, which is not `{registry}`");
                 return Check::new(runtime.name(), Info, says);
@@ -356,7 +318,7 @@ fn client(
                 "its `{by}` sends pulls of {missing} to Roadstead, but registry `{registry}` has no such upstream, so the client \
                  pulls from elsewhere; add one with `roadstead upstream add NAME URL --registry {}`, or mark a mirror \
                  with `roadstead upstream update NAME --stands-for REGISTRY`",
-                shell_word(registry)
+                shell_word(&registry)
             );
             Check::new(runtime.name(), Failed, says)
         }
@@ -392,9 +354,8 @@ fn answer(checks: &[Check], line_width: usize) -> CommandOutput {
         }
     }
     let json = checks.iter().map(|check| {
-        let paste = check.paste.as_ref().map(|paste| json!({"path": paste.path, "content": paste.content}));
         let well = (check.outcome != Info).then_some(check.outcome == Passed);
-        json!({"check": check.what, "well": well, "says": check.says, "paste": paste})
+        json!({"check": check.what, "well": well, "says": check.says, "paste": check.paste})
     });
     CommandOutput::new(text, json.collect())
 }

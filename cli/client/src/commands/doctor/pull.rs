@@ -19,19 +19,18 @@ use super::Outcome::{Failed, Info, Passed};
 /// query.
 const AUDITED_WITHIN: Duration = Duration::from_secs(10);
 
-/// The container client, such as docker or podman, that `doctor` runs for a test pull, and its arguments.
-pub(super) struct PullingClient<'a> {
-    pub(super) program: &'a Path,
-    /// The command-line arguments of the client. The image name comes last.
-    pub(super) words: Vec<String>,
-    /// Whether the image is pulled by its Docker Hub name, which tests the mirror configuration. Otherwise the name
-    /// begins with the server's host and the registry's prefix.
-    pub(super) uses_mirror: bool,
-}
-
-/// Pulls the image and checks whether this server has served it.
-pub(super) async fn pull(api: &Api, registry: u64, image: &str, client: &PullingClient<'_>) -> Check {
-    let PullingClient { program, words, uses_mirror } = client;
+/// Pulls the image by running `program` with the arguments `words`, and checks whether this server has served it.
+///
+/// `uses_mirror` says that the image is pulled by its Docker Hub name, which tests the mirror configuration. Otherwise
+/// the name begins with the server's host and the registry's prefix.
+pub(super) async fn pull(
+    api: &Api,
+    registry: u64,
+    image: &str,
+    program: &Path,
+    words: &[String],
+    uses_mirror: bool,
+) -> Check {
     let quoted = |word: &String| if word.starts_with("--") { word.clone() } else { shell_word(word) };
     let command =
         format!("{} {}", shell_word(program.display()), words.iter().map(quoted).collect::<Vec<_>>().join(" "));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use roadstead_api::entry_id::{entry_id, entry_of_id};
-use roadstead_api::{CacheEntry, CacheEntryQuery, ExplanationQuery, v1, v4};
+use roadstead_api::{CacheEntry, CacheEntryQuery, ExplanationQuery, FullUpstream, v1, v4};
 use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_cli_common::exit::progress;
 use roadstead_proto::cache::entry::EntryRef;
@@ -11,9 +11,9 @@ use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use serde_json::json;
 
-use crate::error::ClientError;
+use crate::error::{ClientError, Result};
 use crate::find::{self, ImageNames, Named as _};
-use crate::names::Names;
+use crate::names::{self, Names};
 use crate::output::CommandOutput;
 use crate::shared_upstreams;
 
@@ -22,7 +22,7 @@ pub(crate) async fn delete(
     images: &[String],
     registry: Option<String>,
     say: impl Fn(CommandOutput),
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let registry = find::registry_id(api, registry).await?;
     let image_names = ImageNames::load(api).await?;
     let mut deleted = Vec::new();
@@ -35,17 +35,17 @@ pub(crate) async fn delete(
             break;
         }
         if deleted.len() == before {
-            let word = image_names.parse(image).filter(|image| image.namespace.is_none());
-            let hint =
-                word.and_then(|word| word.repository.official()).map(|full| format!(" (that of Docker Hub is {full})"));
-            missing.push(format!("{image}{}", hint.unwrap_or_default()));
+            missing.push(image);
         }
     }
     if !deleted.is_empty() {
         let names = Names::of_groups(api).await?.with_upstreams(api).await?;
+        let upstreams = names::all::<FullUpstream>(api).await?;
         let line = |EntryRef { upstream, repository, reference }| {
+            let naming = upstreams.iter().find(|one| one.id() == upstream.0).and_then(FullUpstream::naming);
+            let host = naming.map(|naming| naming.host() + "/").unwrap_or_default();
             let tag = reference.tag().map(|tag| format!(":{tag}")).unwrap_or_default();
-            format!("{repository}{tag} of upstream {}\n", names.upstream(upstream.0))
+            format!("{host}{repository}{tag} of upstream {}\n", names.upstream(upstream.0))
         };
         let lines: BTreeSet<String> = deleted.iter().filter_map(|id| entry_of_id(id)).map(line).collect();
         let text = format!("{}Deleted cache entries: {}.\n", String::from_iter(lines), deleted.len());
@@ -71,7 +71,7 @@ async fn delete_image(
     selected: Option<u64>,
     name: &str,
     deleted: &mut Vec<String>,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let action = format!("delete {name}");
     if entry_of_id(name).is_some() {
         return delete_entries(api, &action, vec![name.to_owned()], deleted).await;
@@ -110,7 +110,7 @@ async fn entries(
     upstream: UpstreamId,
     repository: &RepositoryName,
     reference: Option<&Reference>,
-) -> Result<Vec<String>, ClientError> {
+) -> Result<Vec<String>> {
     if let Some(reference) = reference.cloned() {
         return Ok(vec![entry_id(&EntryRef { upstream, repository: repository.clone(), reference })]);
     }
@@ -132,12 +132,7 @@ async fn entries(
     Ok(ids)
 }
 
-async fn delete_entries(
-    api: &Api,
-    action: &str,
-    entries: Vec<String>,
-    deleted: &mut Vec<String>,
-) -> Result<(), ClientError> {
+async fn delete_entries(api: &Api, action: &str, entries: Vec<String>, deleted: &mut Vec<String>) -> Result<()> {
     for entry in entries {
         match api.call(action, v4::DELETE_CACHE_ENTRY.id(entry.clone())).await {
             Ok(_) => deleted.push(entry),

@@ -9,7 +9,7 @@ use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::{UNKNOWN, shown};
 
 use crate::commands::why;
-use crate::error::ClientError;
+use crate::error::Result;
 use crate::find::{ImageNames, Named as _};
 use crate::names::{NamedColumn, Names};
 use crate::output::{Column, CommandOutput, cell, optional, rows, size, time, yes_or_no};
@@ -29,12 +29,7 @@ const PULLERS: [Column<PermittedPuller>; 3] = [
     ("ROLE", |puller| cell(puller.role)),
 ];
 
-pub(super) async fn run(
-    api: &Api,
-    image: String,
-    registry: Option<String>,
-    team: Option<String>,
-) -> Result<CommandOutput, ClientError> {
+pub(super) async fn run(api: &Api, image: String, registry: Option<String>, team: Option<String>) -> Result {
     let (registry, images) = ImageNames::load(api).await?.in_registry(registry, &[image]).await?;
     let query = ExplanationQuery { registry_id: registry.id(), image: images[0].clone(), team };
     let explained = api.call(format!("explain {}", query.image), v1::EXPLAIN.fields(&query)).await?;
@@ -44,12 +39,12 @@ pub(super) async fn run(
 
 fn text(explained: &Explanation, names: &Names) -> String {
     let (answer, details) = forecast::headline(explained, &time);
-    let mut text = format!("{} {}\n{}\n\n", cell(&explained.image), cell(answer), cell(details));
+    let mut text = format!("{} {}\n{}\n\n", cell(explained.requested()), cell(answer), cell(details));
     let mut line = |name: &str, value: String| {
         let _ = writeln!(text, "{name:<12}{value}");
     };
     line("registry", names.registry(explained.registry_id));
-    line("repository", cell(&explained.repository));
+    line("repository", cell(&explained.name));
     line("digest", optional(explained.digest.as_ref()));
     if let Some(warning) = &explained.by_rules.warning {
         line("warning", cell(warning));
@@ -62,7 +57,8 @@ fn text(explained: &Explanation, names: &Names) -> String {
         line("bytes", bytes(explained));
     }
     if explained.refused.is_none() && !explained.steps.is_empty() {
-        let _ = write!(text, "\nIn a pull now:\n{}", why::steps(&explained.steps));
+        text.push_str("\nIn a pull now:\n");
+        text.extend(explained.steps.iter().map(|step| format!("  {}\n", cell(&step.text))));
     }
     if !explained.upstreams.is_empty() {
         let _ = write!(text, "\n{}", rows(&names.columns(&UPSTREAMS), &explained.upstreams));
@@ -166,6 +162,7 @@ mod tests {
     fn explained() -> Value {
         json!({
             "registry_id": 1, "image": "library/alpine:3.20", "repository": "library/alpine", "reference": "3.20",
+            "name": "docker.io/library/alpine",
             "digest": "sha256:ab", "size": 1536, "media_type": "application/vnd.oci.image.index.v1+json",
             "freshness": "fresh", "checked_at": "2030-01-02T03:04:05.000Z", "fresh_until": "2030-01-03T03:04:05.000Z",
             "answered_by": 2, "asked_first": null, "refused": null, "stored": true,

@@ -7,7 +7,7 @@ use roadstead_cli_common::arguments::named;
 use roadstead_proto::text::count;
 use serde_json::json;
 
-use crate::error::ClientError;
+use crate::error::Result;
 use crate::find::ImageNames;
 use crate::names::{NamedColumn, Names};
 use crate::output::{CommandOutput, INCOMPLETE, cell, image, joined, rows, size, table, time};
@@ -21,8 +21,8 @@ pub struct ListFlags {
     /// Only images with this text in their name
     text: Option<String>,
     /// Only those of this group, by number or path
-    #[arg(long, value_name = "GROUP")]
-    group: Option<String>,
+    #[arg(long)]
+    group: Option<GroupName>,
     /// Only images of this kind
     #[arg(long, value_name = "KIND", value_parser = named(ImageKind::ALL, ImageKind::name))]
     only: Option<ImageKind>,
@@ -35,7 +35,7 @@ pub struct ListFlags {
 }
 
 const COLUMNS: [NamedColumn<Image>; 6] = [
-    ("IMAGE", |image, _| cell(&image.pulled_as)),
+    ("IMAGE", |image, _| cell(&image.name)),
     ("UPSTREAM", |image, names| names.upstream(image.upstream_id)),
     ("SIZE", |image, _| size(image.bytes)),
     ("PULLS", |image, _| count(image.pulls)),
@@ -51,14 +51,10 @@ const COLUMNS: [NamedColumn<Image>; 6] = [
     }),
 ];
 
-pub(super) async fn list(
-    api: &Api,
-    ListFlags { text, group, only, sort, limit }: ListFlags,
-) -> Result<CommandOutput, ClientError> {
+pub(super) async fn list(api: &Api, ListFlags { text, group, only, sort, limit }: ListFlags) -> Result {
     let image_names = ImageNames::load(api).await?;
-    let search = text.map(|text| image_names.parse(&text).map_or(text, |image| image.repository.to_string()));
-    let group_id = group.as_deref().map(GroupName::from);
-    let query = ImageQuery { group_id, search, only, order_by: Some(sort), ..ImageQuery::default() };
+    let search = text.map(|text| image_names.parse(&text).map_or(text, |image| image.name()));
+    let query = ImageQuery { group_id: group, search, only, order_by: Some(sort), ..ImageQuery::default() };
     let limit = usize::from(limit);
     let mut images = Vec::new();
     let mut is_complete = true;
@@ -86,7 +82,7 @@ pub(super) async fn list(
 /// Renders a table of the images that the caller's group has pulled through other groups' upstreams. The table is built
 /// from the group's own pull statistics. The cache of a shared upstream cannot be listed, because it would reveal what
 /// other groups pull.
-async fn pulled_through_others(api: &Api, search: Option<String>, limit: usize) -> Result<String, ClientError> {
+async fn pulled_through_others(api: &Api, search: Option<String>, limit: usize) -> Result<String> {
     let shared = of_other_groups(api).await?;
     if shared.is_empty() {
         return Ok(String::new());
@@ -95,7 +91,7 @@ async fn pulled_through_others(api: &Api, search: Option<String>, limit: usize) 
     let usage = api.list_first(USAGE_ROWS_MAX, "list the pulled images", v1::LIST_USAGE.fields(&query)).await?;
     let lines = usage.iter().filter(|row| row.pulls > 0).filter_map(|row| {
         let (_, upstream, _) = shared.iter().find(|(id, ..)| Some(*id) == row.upstream_id)?;
-        let name = image(row.image.as_ref()?, row.tag.as_deref());
+        let name = image(row.name.as_ref()?, row.tag.as_deref());
         Some(vec![name, upstream.clone(), count(row.pulls), time(&row.last_pulled_at)])
     });
     Ok(table(&["IMAGE", "SHARED UPSTREAM", "PULLS", "LAST USED"], lines.collect::<Vec<_>>().into_iter(), limit))

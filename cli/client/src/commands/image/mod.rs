@@ -9,7 +9,7 @@ mod warm;
 use roadstead_cli_common::api::Api;
 
 use self::names_in_files::without_pull_command;
-use crate::error::ClientError;
+use crate::error::Result;
 use crate::output::CommandOutput;
 
 #[derive(Debug, clap::Subcommand)]
@@ -23,10 +23,10 @@ pub enum Command {
         #[arg(required = true)]
         image: Vec<String>,
         /// The registry, by number or name [default: that of the full name, else number 1, or the only one that the token sees]
-        #[arg(long, value_name = "REGISTRY")]
+        #[arg(long)]
         registry: Option<String>,
         /// The team or project whose rules apply, such as shop [default: that of the token]
-        #[arg(long, value_name = "TEAM")]
+        #[arg(long)]
         team: Option<String>,
     },
     #[command(about = "Download images before a client pulls them", long_about = warm::LONG_ABOUT)]
@@ -37,12 +37,12 @@ pub enum Command {
         #[arg(required = true, value_name = "IMAGE|ENTRY")]
         images: Vec<String>,
         /// Only at the upstreams of this registry, by number or name [default: that of a full name, else all]
-        #[arg(long, value_name = "REGISTRY")]
+        #[arg(long)]
         registry: Option<String>,
     },
 }
 
-pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
+pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Result<()> {
     match command {
         Command::List(flags) => list::list(api, flags).await.map(say),
         Command::Explain { image, registry, team } => explain::run(api, image.join(" "), registry, team).await.map(say),

@@ -1,7 +1,6 @@
 //! `roadstead image warm`: finds the images in its arguments and has the server download them.
 
 use std::collections::HashSet;
-use std::str::FromStr;
 use std::time::Duration;
 
 use roadstead_api::{ScheduledWarmUp, WARM_UP_IMAGES_MAX, WarmUpFields, WarmUpRun, WarmUpSpec, WarmedImage, v1};
@@ -11,7 +10,7 @@ use roadstead_cli_common::text_forms::DurationText;
 use serde_json::json;
 
 use super::names_in_files::ImageList;
-use crate::error::ClientError;
+use crate::error::{ClientError, Result};
 use crate::find::ImageNames;
 use crate::output::{Column, CommandOutput, ProgressLine, cell, optional, rows, size, time};
 
@@ -29,7 +28,7 @@ pub struct Flags {
     #[arg(value_name = "IMAGE|FILE")]
     images: Vec<String>,
     /// The registry, by number or name [default: that of a full name, else number 1, or the only one that the token sees]
-    #[arg(long, value_name = "REGISTRY")]
+    #[arg(long)]
     registry: Option<String>,
     /// A platform of images that exist for several; can be repeated [default: linux/amd64]
     #[arg(long = "platform", value_name = "PLATFORM")]
@@ -42,7 +41,7 @@ pub struct Flags {
     stop: bool,
 }
 
-pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<(), ClientError> {
+pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<()> {
     let ImageList { images, skipped, unreadable } = ImageList::of(&flags.images);
     for (text, reason) in &skipped {
         progress(format_args!("{} is skipped: {}", cell(text), cell(reason)));
@@ -84,7 +83,7 @@ pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result
 
 /// Parses the interval of `--every`. The server stores whole hours, and checks the allowed range itself.
 fn whole_hours(text: &str) -> Result<u32, String> {
-    let DurationText(span) = text.parse().map_err(|error: <DurationText as FromStr>::Err| error.to_string())?;
+    let span = text.parse::<DurationText>()?.0;
     let hours = u32::try_from(span.as_secs() / 3600).unwrap_or(u32::MAX);
     if span == Duration::from_hours(1) * hours { Ok(hours) } else { Err("write whole hours, such as 24h".to_owned()) }
 }
@@ -116,7 +115,7 @@ fn result_of(run: &WarmUpRun) -> String {
 }
 
 /// Asks the server to download the images into its cache, and shows the progress. Returns the outcome for each image.
-async fn download(api: &Api, registry: u64, fields: &WarmUpFields) -> Result<Vec<WarmedImage>, ClientError> {
+async fn download(api: &Api, registry: u64, fields: &WarmUpFields) -> Result<Vec<WarmedImage>> {
     let mut results: Vec<WarmedImage> = Vec::new();
     let progress = ProgressLine::new();
     let number = fields.images.len();
@@ -147,9 +146,9 @@ const COLUMNS: [Column<WarmedImage>; 3] = [
     ("IMAGE", |image| cell(&image.image)),
     ("SIZE", |image| size(image.bytes)),
     ("RESULT", |image| {
-        let [digest, repository, upstream] =
-            [&image.digest, &image.repository, &image.upstream].map(|text| optional(text.as_ref()));
-        image.error.as_ref().map_or_else(|| format!("{repository} of upstream {upstream}\n{digest}"), cell)
+        let [digest, name, upstream] =
+            [&image.digest, &image.name, &image.upstream].map(|text| optional(text.as_ref()));
+        image.error.as_ref().map_or_else(|| format!("{name} of upstream {upstream}\n{digest}"), cell)
     }),
 ];
 

@@ -31,8 +31,8 @@ They start this program by the name docker-credential-roadstead. `roadstead logi
 
 /// The user name that is returned with a short-lived pull password. The server accepts any user name.
 const USERNAME: &str = "login-token";
-/// Maximum number of bytes to read from standard input. Every request that docker sends to a credential helper is
-/// shorter.
+/// Maximum number of bytes to read from standard input. Every token is shorter, and so is every request that docker
+/// sends to a credential helper.
 const INPUT_MAX: u64 = 64 * 1024;
 /// The exact text by which a helper reports that it has no credentials. Clients then continue anonymously, but stop
 /// after any other error.
@@ -63,7 +63,7 @@ enum HelperError {
     #[error(transparent)]
     Access(#[from] ServerAccessError),
     #[error("the operating system refused to start a thread")]
-    Threads(#[source] std::io::Error),
+    Threads(#[source] io::Error),
     #[error(transparent)]
     Api(#[from] ApiError),
     #[error("{0} gave no password within {seconds} s; check that it is reachable", seconds = PASSWORD_TIMEOUT.as_secs())]
@@ -159,7 +159,7 @@ fn erase(logins: &Logins) -> Result<(), HelperError> {
     }
 }
 
-fn input() -> io::Result<String> {
+pub(super) fn input() -> io::Result<String> {
     let mut input = String::new();
     io::stdin().take(INPUT_MAX).read_to_string(&mut input)?;
     Ok(input)

@@ -5,7 +5,7 @@ pub mod credential_helper;
 pub(crate) mod ui;
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _, Read as _};
+use std::io::{self, IsTerminal as _};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
@@ -23,7 +23,7 @@ use serde_json::{Map, Value, json};
 use url::Url;
 
 use self::credential_helper::PROGRAM;
-use crate::error::ClientError;
+use crate::error::{ClientError, Result};
 use crate::output::{CommandOutput, cell};
 
 pub(crate) const LONG_ABOUT: &str = "\
@@ -35,9 +35,6 @@ ask the program docker-credential-roadstead, which is named in ~/.docker/config.
 too.
 
 A token file is read each time, so its token may be renewed, as that of a Kubernetes service account is.";
-
-/// Maximum number of bytes to read from standard input, in case the input never ends. Every token is shorter.
-const INPUT_MAX: u64 = 64 * 1024;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LoginError {
@@ -140,10 +137,7 @@ fn with_helper(mut configuration: Value, host: &str, helper: Option<&str>) -> Op
 
 /// Runs `roadstead login`. The token comes from `--token-file`, the environment or standard input, and never from a
 /// saved login or the local admin token.
-pub async fn run(
-    access: &ServerAccess,
-    variable: &impl Fn(&str) -> Option<OsString>,
-) -> Result<CommandOutput, ClientError> {
+pub async fn run(access: &ServerAccess, variable: &impl Fn(&str) -> Option<OsString>) -> Result {
     let set = |name| variable(name).filter(|value| !value.is_empty());
     let url = server_url(access.url.as_deref(), variable)?;
     let files = UserFiles::of(&url, variable)?;
@@ -171,22 +165,18 @@ pub async fn run(
 }
 
 fn read_input(host: &str) -> io::Result<String> {
-    let mut text = String::new();
-    if io::stdin().is_terminal() {
-        text = rpassword::prompt_password(format!("Token for {host}: "))?;
+    let text = if io::stdin().is_terminal() {
+        rpassword::prompt_password(format!("Token for {host}: "))?
     } else {
-        io::stdin().take(INPUT_MAX).read_to_string(&mut text)?;
-    }
+        credential_helper::input()?
+    };
     Ok(text.trim().to_owned())
 }
 
 /// Runs `roadstead logout`: removes the saved token and the entry in docker's configuration.
 ///
 /// The token itself is not read, so logging out also works if the file given to `login --token-file` no longer exists.
-pub(crate) fn logout(
-    access: &ServerAccess,
-    variable: &impl Fn(&str) -> Option<OsString>,
-) -> Result<CommandOutput, ClientError> {
+pub(crate) fn logout(access: &ServerAccess, variable: &impl Fn(&str) -> Option<OsString>) -> Result {
     let files = UserFiles::of(&server_url(access.url.as_deref(), variable)?, variable)?;
     files.set_helper(None)?;
     let was_signed_in = files.logins.remove(&files.host).map_err(LoginError::Save)?;

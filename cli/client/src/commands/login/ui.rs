@@ -6,12 +6,12 @@ use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_cli_common::exit::progress;
 use serde_json::json;
 
-use crate::error::ClientError;
+use crate::error::Result;
 use crate::output::{CommandOutput, cell};
 
 /// Asks the server for a single-use sign-in link. Only the link goes to standard output, so that it can be passed to a
 /// browser.
-pub async fn run(api: &Api) -> Result<CommandOutput, ClientError> {
+pub async fn run(api: &Api) -> Result {
     let action = "get a sign-in link";
     let caller = api.call(action, v1::WHOAMI).await?;
     if caller.token_id.is_none() {

@@ -2,8 +2,8 @@
 //! group already has one.
 
 use roadstead_api::{
-    ConnectionTest, DUPLICATE_UPSTREAM, FullUpstream, HostConflict, KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec, v1,
-    v4,
+    ConnectionTest, DUPLICATE_UPSTREAM, FullUpstream, KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec, pulls_changed_by,
+    v1, v4,
 };
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::configuration::upstream::AuthMethod;
@@ -11,7 +11,7 @@ use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::text::shell_word;
 
 use super::lookup_order;
-use crate::error::{ClientError, InputError};
+use crate::error::{ClientError, InputError, Result};
 use crate::find::{Named as _, find, identify};
 use crate::output::cell;
 
@@ -23,7 +23,8 @@ pub(super) fn long_about() -> String {
     format!(
         "Create an upstream, as the last one of a registry, or use the one that the group has\n\nA password is tested, and the \
          upstream is only kept if the test succeeds.\n\nA host, such as public.ecr.aws, \
-         needs no URL. These names come with the settings that they need:\n{}",
+         needs no URL. A well-known public registry other than Docker Hub is asked only for names with its host, unless \
+         --host-only is false. These names come with the settings that they need:\n{}",
         KNOWN_REGISTRIES.iter().map(line).collect::<String>()
     )
 }
@@ -36,7 +37,6 @@ pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, InputEr
     connection.url = Some(match (connection.url.take(), known) {
         (Some(url), _) => url,
         (None, Some(known)) if !known.is_cloud() => {
-            fields.host_only.get_or_insert(known.host_only);
             fields.hardened.get_or_insert(known.hardened);
             known.url.to_owned()
         }
@@ -56,7 +56,13 @@ pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, InputEr
         });
     let file = fields.auth.auth_file.as_ref().map(|_| AuthMethod::File);
     fields.auth.auth = fields.auth.auth.or(file.or(cloud).map(Into::into));
-    Ok(fields)
+    Ok(fields.with_default_host_only())
+}
+
+/// The checks that the user has waived.
+pub(super) struct Consent {
+    pub(super) no_test: bool,
+    pub(super) yes: bool,
 }
 
 /// Runs `roadstead upstream add`. Returns the new or reused upstream, and notes for the user to print below it.
@@ -64,22 +70,22 @@ pub(super) async fn run(
     api: &Api,
     registry: Option<&str>,
     fields: &UpstreamSpec,
-    no_test: bool,
-) -> Result<(Received<FullUpstream>, String), ClientError> {
+    Consent { no_test, yes }: Consent,
+) -> Result<(Received<FullUpstream>, String)> {
     let registry = crate::find::registry(api, registry).await?;
     let group = registry.common.group_id;
     let all = api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await?;
-    let conflict = fields.host_conflict(&registry, &all);
-    if let Some(conflict) = conflict.as_ref().filter(|conflict| conflict.is_never_asked) {
-        return Err(ClientError::NeverAsked(advice(api, conflict).await?));
+    let new = fields.naming();
+    // `--owns` says itself which pulls change.
+    let unconfirmed =
+        new.as_ref().filter(|new| !yes && new.owns.patterns().is_empty() && fields.duplicate_in(&all, group).is_none());
+    if let Some(change) = unconfirmed.and_then(|new| pulls_changed_by(new, &registry, &all)) {
+        return Err(ClientError::ChangesPulls(cell(change)));
     }
-    // Builds a note for the user about `conflict`, an existing upstream for the same host. The closure is called only
-    // after the new upstream is created. If both upstreams then have the same name, the note can tell them apart by
-    // group, as in `team-a/hub`.
-    let note = async || match &conflict {
-        Some(conflict) => advice(api, conflict).await.map(|advice| format!("\nThe upstream {advice}.\n")),
-        None => Ok(String::new()),
-    };
+    let by_host = new.filter(|new| new.needs_host()).map(|new| {
+        let host = new.namespaces().next().map(|host| host.without_port().to_owned()).unwrap_or_default();
+        format!("\nIt is asked for the names that begin with {}/{host}/.\n", registry.pull_prefix)
+    });
     let connection = &fields.common.connection;
     let lacks_account = |known: &&KnownRegistry| {
         known.hardened
@@ -104,7 +110,7 @@ pub(super) async fn run(
                         cell(registry.name())
                     )
                 });
-                return Ok((created, note().await? + &exposure.unwrap_or_default() + &tested));
+                return Ok((created, by_host.unwrap_or_default() + &exposure.unwrap_or_default() + &tested));
             }
         }
     };
@@ -114,22 +120,19 @@ pub(super) async fn run(
     if !differences.is_empty() {
         return Err(ClientError::DuplicateUpstream(name, differences.join(", ")));
     }
-    if registry.registry_upstreams.iter().all(|link| link.upstream_id != existing.id()) {
-        lookup_order::add(api, &id, Some(&registry.id().to_string()), false).await?;
+    if registry.link_to(existing.id()).is_none() {
+        lookup_order::add(api, &id, Some(&registry.id().to_string()), false, yes).await?;
     }
-    let note = note().await?;
     Ok((
         find(api, &id).await?,
-        format!(
-            "\nThe group already has this upstream as `{name}`. The registry uses that one, with its cache.\n{note}"
-        ),
+        format!("\nThe group already has this upstream as `{name}`. The registry uses that one, with its cache.\n"),
     ))
 }
 
 /// Tests the connection of a newly created upstream that has a password, and deletes the upstream if the test fails.
 /// The test cannot run before the creation, because the server uses an upstream's custom CA certificate only once the
 /// upstream is stored.
-async fn test_password(api: &Api, upstream: &FullUpstream, no_test: bool) -> Result<String, ClientError> {
+async fn test_password(api: &Api, upstream: &FullUpstream, no_test: bool) -> Result<String> {
     let id = upstream.id();
     if no_test || upstream.common.username.is_none() || upstream.auth != AuthMethod::Password.into() {
         let name = identify::<FullUpstream>(api, &id.to_string()).await?.name;
@@ -145,13 +148,4 @@ async fn test_password(api: &Api, upstream: &FullUpstream, no_test: bool) -> Res
 pub(super) fn failure(test: &ConnectionTest) -> Option<String> {
     let reason = cell(test.result.as_deref()?.trim_start_matches("Error: ").trim_start_matches("Connection failed: "));
     Some(if reason.starts_with("401 ") { format!("the upstream refuses the sign-in ({reason})") } else { reason })
-}
-
-async fn advice(api: &Api, HostConflict { host, upstream, .. }: &HostConflict<'_>) -> Result<String, ClientError> {
-    let name = identify::<FullUpstream>(api, &upstream.id().to_string()).await?.name;
-    Ok(format!(
-        "`{name}` gets the names that begin with {host}/. To pull them with an account, run `roadstead upstream update {} \
-         --username NAME --password-file FILE`",
-        shell_word(&name)
-    ))
 }

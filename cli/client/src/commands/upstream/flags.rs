@@ -6,7 +6,7 @@ use std::ffi::OsString;
 
 use clap::builder::{BoolValueParser, PossibleValuesParser, TypedValueParser as _};
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches, value_parser};
-use roadstead_api::spec::{Field, FieldKind, upstream_settings};
+use roadstead_api::spec::{Field, FieldKind, plain_upstream_settings};
 use roadstead_api::{ConnectionFields, FullUpstream, UpstreamFields, UpstreamSpec};
 use roadstead_cli_common::text_forms::{UNKNOWN, shown};
 use roadstead_cli_common::upstream_table::whole_seconds;
@@ -28,14 +28,10 @@ pub struct PasswordArguments {
     password: PasswordFlags,
 }
 
-/// The values of the flags for an upstream's settings. A flag is generated for each field of [`upstream_settings`],
-/// except for the allow and deny rules, whose flags are defined by hand.
+/// The values of the flags for an upstream's settings. A flag is generated for each field of
+/// [`plain_upstream_settings`]. The flags for the allow and deny rules are defined by hand.
 #[derive(Debug)]
 pub struct Settings(Map<String, Value>);
-
-fn flag_fields() -> impl Iterator<Item = &'static Field> {
-    upstream_settings().filter(|field| !matches!(field.kind, FieldKind::Objects(_)))
-}
 
 fn flag(field: &'static Field) -> Arg {
     let text = |text: &str| Ok::<_, Infallible>(Value::from(text));
@@ -66,7 +62,7 @@ fn flag(field: &'static Field) -> Arg {
 
 impl clap::Args for Settings {
     fn augment_args(command: Command) -> Command {
-        command.args(flag_fields().map(flag))
+        command.args(plain_upstream_settings().map(flag))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -83,7 +79,7 @@ impl FromArgMatches for Settings {
             let value = if is_list { values.filter(|value| value != "").collect() } else { values.next()? };
             Some((field.name.clone(), value))
         };
-        Ok(Self(flag_fields().filter_map(given).collect()))
+        Ok(Self(plain_upstream_settings().filter_map(given).collect()))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

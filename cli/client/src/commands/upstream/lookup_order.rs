@@ -1,33 +1,39 @@
 //! Adds, removes and moves upstreams in a registry's lookup order: the order in which a pull tries them.
 
 use roadstead_api::{
-    FullRegistry, FullUpstream, Link, LinkFields, LinkPosition, SharedLinkFields, UpstreamOfRegistry, v1, v4,
+    FullRegistry, FullUpstream, Link, LinkFields, LinkPosition, SharedLinkFields, UpstreamOfRegistry, pulls_changed_by,
+    v1, v4,
 };
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::text::{abbreviated, shell_word};
 use serde_json::{Value, json};
 
-use crate::error::{ClientError, FindError};
+use crate::error::{ClientError, FindError, Result};
 use crate::find::{Identified, Named as _, find, identify};
 use crate::names::{self, NamedColumn, Names};
 use crate::output::{CommandOutput, cell, optional, rows};
 use crate::upstream_failure;
 
 /// Adds an upstream to a registry, as the last one.
+#[expect(clippy::fn_params_excessive_bools, reason = "two flags of the command")]
 pub(super) async fn add(
     api: &Api,
     upstream: &str,
     registry: Option<&str>,
     open_shared_upstreams: bool,
-) -> Result<CommandOutput, ClientError> {
-    let upstream = identify::<FullUpstream>(api, upstream).await?;
-    let registry = selected(api, registry).await?;
+    yes: bool,
+) -> Result {
+    let (upstream, registry, before) = selected(api, upstream, registry).await?;
+    let all = names::all::<FullUpstream>(api).await?;
+    let new = all.iter().find(|one| one.id() == upstream.id && before.link_to(upstream.id).is_none() && !yes);
+    if let Some(change) = new.and_then(|new| pulls_changed_by(&new.naming()?, &before, &all)) {
+        return Err(ClientError::ChangesPulls(cell(change)));
+    }
     let action = format!("add upstream {upstream} to registry {registry}");
     let common = LinkFields { registry_id: registry.id, upstream_id: upstream.id };
     let fields = SharedLinkFields { common, open_shared_upstreams: open_shared_upstreams.then_some(true) };
     let output = positioned(&upstream, &registry, api.call(action, v1::CREATE_LINK.fields(&fields)).await?);
     let upstream: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
-    let registry: Received<FullRegistry> = find(api, &registry.id.to_string()).await?;
     let mut notes = String::new();
     if let Some(name) = upstream.stands_for.as_ref().map(shell_word) {
         let command = format!("roadstead upstream update {} --stands-for {name}", upstream.id());
@@ -40,17 +46,16 @@ pub(super) async fn add(
     }
     // Warns if the registry allows anonymous pulls. They can be enabled for this registry or for the whole server.
     // `needs_token` covers both cases, whereas the registry's `anonymous_pull` field covers only the first.
-    if !registry.needs_token {
+    if !before.needs_token {
         notes += "Clients without a token can now pull its images through this registry, with the stored password.\n";
     }
-    Ok(if registry.group() == upstream.group() { output } else { output.and(&notes) })
+    Ok(if before.group() == upstream.group() { output } else { output.and(&notes) })
 }
 
 /// Removes an upstream from a registry.
-pub(super) async fn remove(api: &Api, upstream: &str, registry: Option<&str>) -> Result<CommandOutput, ClientError> {
-    let upstream = identify::<FullUpstream>(api, upstream).await?;
-    let registry = selected(api, registry).await?;
-    let id = link(api, &upstream, &registry).await?;
+pub(super) async fn remove(api: &Api, upstream: &str, registry: Option<&str>) -> Result {
+    let (upstream, registry, before) = selected(api, upstream, registry).await?;
+    let id = link(&upstream, &before)?;
     let action = format!("remove upstream {upstream} from registry {registry}");
     api.call(action, v4::DELETE_LINK.id(id)).await?;
     let text = format!("Removed upstream {upstream} from registry {registry}.\n");
@@ -58,46 +63,40 @@ pub(super) async fn remove(api: &Api, upstream: &str, registry: Option<&str>) ->
 }
 
 /// Moves an upstream in the lookup order of a registry.
-pub(super) async fn move_to(
-    api: &Api,
-    upstream: &str,
-    position: i64,
-    registry: Option<&str>,
-) -> Result<CommandOutput, ClientError> {
-    let upstream = identify::<FullUpstream>(api, upstream).await?;
-    let registry = selected(api, registry).await?;
-    let id = link(api, &upstream, &registry).await?;
+pub(super) async fn move_to(api: &Api, upstream: &str, position: i64, registry: Option<&str>) -> Result {
+    let (upstream, registry, before) = selected(api, upstream, registry).await?;
+    let id = link(&upstream, &before)?;
     let action = format!("move upstream {upstream} in registry {registry}");
     let fields = LinkPosition { position };
     Ok(positioned(&upstream, &registry, api.call(action, v4::MOVE_LINK.id(id).fields(&fields)).await?))
 }
 
-async fn selected(api: &Api, registry: Option<&str>) -> Result<Identified, ClientError> {
-    identify::<FullRegistry>(api, &crate::find::registry(api, registry).await?.id().to_string()).await
+/// Finds the upstream and the registry of a command. Also returns the registry as it is before the change.
+async fn selected(api: &Api, upstream: &str, registry: Option<&str>) -> Result<(Identified, Identified, FullRegistry)> {
+    let upstream = identify::<FullUpstream>(api, upstream).await?;
+    let before = crate::find::registry(api, registry).await?.into_value();
+    Ok((upstream, identify::<FullRegistry>(api, &before.id().to_string()).await?, before))
 }
 
 fn positioned(upstream: &Identified, registry: &Identified, link: Received<Link>) -> CommandOutput {
-    let position = link.position;
-    let text = format!("Upstream {upstream} has position {position} in registry {registry}.\n");
+    let text = format!("Upstream {upstream} has position {} in registry {registry}.\n", link.position);
     CommandOutput::new(text, link.into_json())
 }
 
 /// Returns the ID of the API object that attaches the upstream to the registry. Requests to move or detach the upstream
 /// need this ID.
-async fn link(api: &Api, upstream: &Identified, registry: &Identified) -> Result<u64, ClientError> {
-    let registry: Received<FullRegistry> = find(api, &registry.id.to_string()).await?;
-    let found = registry.registry_upstreams.iter().find(|one| one.upstream_id == upstream.id);
+fn link(upstream: &Identified, registry: &FullRegistry) -> Result<u64, FindError> {
     let absent = || FindError::Absent {
         kind: FullUpstream::KIND,
         name: upstream.name.clone(),
         advice: " in that registry; see `roadstead registry show`".to_owned(),
     };
-    Ok(found.ok_or_else(absent)?.id)
+    Ok(registry.link_to(upstream.id).ok_or_else(absent)?.id)
 }
 
 /// Lists a registry's upstreams in the order in which a pull tries them, with their current failures. Returns the list
 /// both as text and as JSON.
-pub(crate) async fn in_lookup_order(api: &Api, registry: u64) -> Result<(String, Value), ClientError> {
+pub(crate) async fn in_lookup_order(api: &Api, registry: u64) -> Result<(String, Value)> {
     const COLUMNS: [NamedColumn<UpstreamOfRegistry>; 6] = [
         ("ORDER", |upstream, _| cell(upstream.registry_upstream.position)),
         ("ID", |upstream, _| cell(upstream.common.id)),

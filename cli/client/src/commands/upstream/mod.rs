@@ -17,25 +17,24 @@ use serde_json::json;
 use self::columns::{COLUMNS, LIST_COLUMNS};
 use self::flags::{PasswordArguments, Settings, connection, connection_update};
 pub(super) use self::lookup_order::in_lookup_order;
-use crate::error::{ClientError, InputError};
+use crate::error::{ClientError, InputError, Result};
 use crate::find::{Named as _, find, identify, number};
 use crate::names::Names;
-use crate::output::{CommandOutput, cell};
+use crate::output::{CommandOutput, cell, rows, table};
 use crate::shared_upstreams::own_upstream;
 use crate::upstream_failure;
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::connection::{ServerAccess, URL_VARIABLE, server_url};
-use roadstead_cli_common::text_forms::aligned;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// List upstreams
     List {
         /// Only those that this group owns or uses, by its number or path
-        #[arg(long, value_name = "GROUP", conflicts_with = "registry")]
-        group: Option<String>,
+        #[arg(long, conflicts_with = "registry")]
+        group: Option<GroupName>,
         /// Only those of this registry, in lookup order
-        #[arg(long, value_name = "REGISTRY")]
+        #[arg(long)]
         registry: Option<String>,
     },
     /// Create an upstream, as the last one of a registry
@@ -48,7 +47,7 @@ pub enum Command {
         #[arg(value_name = "URL")]
         upstream_url: Option<String>,
         /// The registry, by number or name [default: number 1, or the only one that the token sees]
-        #[arg(long, value_name = "REGISTRY")]
+        #[arg(long)]
         registry: Option<String>,
         /// A rule that allows or denies images, such as 'deny internal/**' or 'allow library/alpine:3.*'; can be repeated
         #[arg(long = "rule", value_name = "RULE")]
@@ -56,6 +55,9 @@ pub enum Command {
         /// Add it without testing its password
         #[arg(long)]
         no_test: bool,
+        /// Confirm that pulls which work today may get other images
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         sign_in: PasswordArguments,
         #[command(flatten)]
@@ -106,18 +108,21 @@ pub enum Command {
         /// Its number or name
         upstream: String,
         /// The registry, by number or name [default: number 1, or the only one that the token sees]
-        #[arg(long, value_name = "REGISTRY")]
+        #[arg(long)]
         registry: Option<String>,
         /// Share it although the registry allows anonymous pulls: clients without a token can then pull its images
         #[arg(long)]
         open_shared_upstreams: bool,
+        /// Confirm that pulls which work today may get other images
+        #[arg(long)]
+        yes: bool,
     },
     /// Remove an upstream from a registry, but keep it
     Unlink {
         /// Its number or name
         upstream: String,
         /// The registry, by number or name [default: number 1, or the only one that the token sees]
-        #[arg(long, value_name = "REGISTRY")]
+        #[arg(long)]
         registry: Option<String>,
     },
     /// Change the position of an upstream in the lookup order of a registry
@@ -128,7 +133,7 @@ pub enum Command {
         #[arg(value_parser = clap::value_parser!(i64).range(1..))]
         position: i64,
         /// The registry, by number or name [default: number 1, or the only one that the token sees]
-        #[arg(long, value_name = "REGISTRY")]
+        #[arg(long)]
         registry: Option<String>,
     },
     /// Show or replace the rules that allow or deny images of an upstream
@@ -151,7 +156,7 @@ pub fn check_url_flag(
     command: &Command,
     access: &ServerAccess,
     variable: &impl Fn(&str) -> Option<OsString>,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let remedy = match command {
         Command::Add { upstream_url: None, .. } => "after its name",
         Command::Update { upstream_url: None, .. } | Command::Test { upstream_url: None, .. } => "with --upstream-url",
@@ -173,36 +178,30 @@ pub async fn run(
     command: Command,
     variable: &impl Fn(&str) -> Option<OsString>,
     say: impl Fn(CommandOutput),
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let output = match command {
-        Command::List { group: _, registry: Some(registry) } => {
-            let registry = number::<FullRegistry>(api, &registry).await?;
-            let (text, json) = in_lookup_order(api, registry).await?;
-            CommandOutput::new(text, json)
-        }
-        Command::List { group, registry: None } => {
-            let query = GroupQuery { group_id: group.as_deref().map(GroupName::from) };
-            let all = api.list("list upstreams", v1::LIST_UPSTREAMS.fields(&query)).await?;
-            let names = Names::of_groups(api).await?.with_registries(api).await?;
-            let failures = failures(api, &all).await?;
-            CommandOutput::list(
-                &names.columns(&LIST_COLUMNS),
-                all,
-                "No upstreams; create one with `roadstead upstream add`.",
-            )
-            .and(&failures)
-        }
+        Command::List { group, registry } => match number::<FullRegistry>(api, registry).await? {
+            Some(registry) => {
+                let (text, json) = in_lookup_order(api, registry).await?;
+                CommandOutput::new(text, json)
+            }
+            None => {
+                let all =
+                    api.list("list upstreams", v1::LIST_UPSTREAMS.fields(&GroupQuery { group_id: group })).await?;
+                let names = Names::of_groups(api).await?.with_registries(api).await?;
+                let failures = failures(api, &all).await?;
+                let none = "No upstreams; create one with `roadstead upstream add`.";
+                CommandOutput::list(&names.columns(&LIST_COLUMNS), all, none).and(&failures)
+            }
+        },
         Command::Show { upstream } => {
             let upstream: Received<FullUpstream> = find(api, &upstream).await?;
-            let rules = match upstream.rules.as_slice() {
-                [] => String::new(),
-                rules => format!("\n{}", rules::table(rules)),
-            };
-            let counterparts = match upstream.counterparts.as_slice() {
-                [] => String::new(),
-                all => format!("\n{}", aligned(&["COUNTERPARTS"], all.iter().map(|one| vec![cell(one)]))),
-            };
-            shown(api, upstream).await?.and(&rules).and(&counterparts)
+            let mut tables = String::new();
+            if !upstream.rules.is_empty() {
+                tables += &format!("\n{}", rows(&rules::COLUMNS, &upstream.rules));
+            }
+            tables += &table(&["COUNTERPARTS"], upstream.counterparts.iter().map(|one| vec![cell(one)]), usize::MAX);
+            shown(api, upstream).await?.and(&tables)
         }
         Command::Delete { upstream } => {
             let upstream = own_upstream(api, &upstream).await?;
@@ -214,19 +213,19 @@ pub async fn run(
             api.call(format!("purge upstream {upstream}"), v4::PURGE_UPSTREAM.id(upstream.id)).await?;
             CommandOutput::new(format!("Deleted the cache of upstream {upstream}.\n"), json!({"purged": upstream.id}))
         }
-        Command::Link { upstream, registry, open_shared_upstreams } => {
-            lookup_order::add(api, &upstream, registry.as_deref(), open_shared_upstreams).await?
+        Command::Link { upstream, registry, open_shared_upstreams, yes } => {
+            lookup_order::add(api, &upstream, registry.as_deref(), open_shared_upstreams, yes).await?
         }
         Command::Unlink { upstream, registry } => lookup_order::remove(api, &upstream, registry.as_deref()).await?,
         Command::Move { upstream, position, registry } => {
             lookup_order::move_to(api, &upstream, position, registry.as_deref()).await?
         }
-        Command::Add { name, upstream_url, registry, rules, no_test, sign_in, settings } => {
+        Command::Add { name, upstream_url, registry, rules, no_test, yes, sign_in, settings } => {
             let connection = connection(upstream_url, sign_in, variable)?;
-            let rules = rules.iter().map(|text| rules::parse(text)).collect::<Result<Vec<_>, _>>()?;
+            let rules = rules::parse(&rules)?;
             let fields = UpstreamSpec { rules: Some(rules), ..settings.fields(Some(name), connection)? };
             let fields = add::complete(fields)?;
-            let (created, note) = add::run(api, registry.as_deref(), &fields, no_test).await?;
+            let (created, note) = add::run(api, registry.as_deref(), &fields, add::Consent { no_test, yes }).await?;
             shown(api, created).await?.and(&note)
         }
         Command::Update { upstream, name, upstream_url, sign_in, settings } => {
@@ -285,7 +284,7 @@ pub async fn run(
             rules::output(api.list(action, v1::LIST_RULES.id(upstream.id)).await?)
         }
         Command::Rules { upstream, set, .. } => {
-            let rules = set.iter().map(|text| rules::parse(text)).collect::<Result<Vec<_>, _>>()?;
+            let rules = rules::parse(&set)?;
             let upstream = own_upstream(api, &upstream).await?;
             let action = format!("replace the rules of upstream {upstream}");
             let list = RuleList { rules, if_updated_at: None };
@@ -296,13 +295,13 @@ pub async fn run(
     Ok(())
 }
 
-async fn shown(api: &Api, upstream: Received<FullUpstream>) -> Result<CommandOutput, ClientError> {
+async fn shown(api: &Api, upstream: Received<FullUpstream>) -> Result {
     let names = Names::of_groups(api).await?.with_registries(api).await?;
     let failures = failures(api, std::slice::from_ref(&upstream)).await?;
     Ok(CommandOutput::one(&names.columns(&COLUMNS), upstream).and(&failures))
 }
 
-pub(super) async fn failures(api: &Api, upstreams: &[FullUpstream]) -> Result<String, ClientError> {
+pub(super) async fn failures(api: &Api, upstreams: &[FullUpstream]) -> Result<String> {
     if upstreams.iter().all(|upstream| upstream.failure.is_none()) {
         return Ok(String::new());
     }

@@ -2,7 +2,7 @@
 
 mod tables;
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use roadstead_api::{
     DEFAULT_PRICE_PER_GB, FullRegistry, FullUpstream, GroupName, Request, SavingsQuery, Time, TrafficFilter,
@@ -13,7 +13,7 @@ use roadstead_cli_common::arguments::named;
 use roadstead_cli_common::text_forms::DurationText;
 use serde::de::DeserializeOwned;
 
-use crate::error::ClientError;
+use crate::error::Result;
 use crate::find;
 use crate::names::Names;
 use crate::output::CommandOutput;
@@ -44,45 +44,37 @@ pub struct FilterFlags {
     #[arg(long, value_name = "TIME", value_parser = time)]
     to: Option<String>,
     /// Only this group, by number or path
-    #[arg(long, value_name = "GROUP")]
-    group: Option<String>,
+    #[arg(long)]
+    group: Option<GroupName>,
     /// Only this registry, by number or name
-    #[arg(long, value_name = "REGISTRY")]
+    #[arg(long)]
     registry: Option<String>,
     /// Only this upstream, by number or name
-    #[arg(long, value_name = "UPSTREAM")]
+    #[arg(long)]
     upstream: Option<String>,
 }
 
 impl FilterFlags {
-    pub(super) async fn resolve(self, api: &Api) -> Result<TrafficFilter, ClientError> {
-        let group_id = self.group.as_deref().map(GroupName::from);
-        let mut filter = TrafficFilter { from: self.from, to: self.to, group_id, ..TrafficFilter::default() };
-        if let Some(registry) = &self.registry {
-            filter.registry_id = Some(find::number::<FullRegistry>(api, registry).await?);
-        }
-        if let Some(upstream) = &self.upstream {
-            filter.upstream_id = Some(find::number::<FullUpstream>(api, upstream).await?);
-        }
-        Ok(filter)
+    pub(super) async fn resolve(self, api: &Api) -> Result<TrafficFilter> {
+        let registry_id = find::number::<FullRegistry>(api, self.registry).await?;
+        let upstream_id = find::number::<FullUpstream>(api, self.upstream).await?;
+        Ok(TrafficFilter { from: self.from, to: self.to, group_id: self.group, registry_id, upstream_id })
     }
 }
 
 /// Parses the value of `--from` or `--to`. A duration such as `7d` is converted to the time that long ago.
 fn time(text: &str) -> Result<String, &'static str> {
     match text.parse() {
-        Ok(DurationText(ago)) => Ok(before(SystemTime::now(), ago)),
+        Ok(DurationText(ago)) => {
+            let start = SystemTime::now().checked_sub(ago).unwrap_or(UNIX_EPOCH).max(UNIX_EPOCH);
+            Ok(humantime::format_rfc3339_seconds(start).to_string())
+        }
         Err(_) if Time::parse(text).is_some() => Ok(text.to_owned()),
         Err(_) => Err("write a date such as 2026-11-01, a time such as 2026-11-01T08:00:00Z, or a duration such as 7d"),
     }
 }
 
-fn before(end: SystemTime, duration: Duration) -> String {
-    let start = end.checked_sub(duration).unwrap_or(UNIX_EPOCH).max(UNIX_EPOCH);
-    humantime::format_rfc3339_seconds(start).to_string()
-}
-
-pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientError> {
+pub async fn run(api: &Api, command: Command) -> Result {
     match command {
         Command::Savings { by, price_per_gb, filter } => {
             let filter = filter.resolve(api).await?;
@@ -95,11 +87,7 @@ pub async fn run(api: &Api, command: Command) -> Result<CommandOutput, ClientErr
     }
 }
 
-async fn ask<T: DeserializeOwned>(
-    api: &Api,
-    request: Request<T>,
-    text: impl Fn(&T, &Names) -> String,
-) -> Result<CommandOutput, ClientError> {
+async fn ask<T: DeserializeOwned>(api: &Api, request: Request<T>, text: impl Fn(&T, &Names) -> String) -> Result {
     let answer = api.call("show the usage", request).await?;
     let names = Names::load(api).await?;
     Ok(CommandOutput::new(text(&answer, &names), answer.into_json()))

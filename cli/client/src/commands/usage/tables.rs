@@ -49,7 +49,7 @@ pub(crate) fn pull_limit(limit: &PullLimitUse, names: &Names) -> String {
         ("MANIFESTS", |account, _| cell(account.manifest_downloads)),
         ("UPSTREAM", |account, names| upstream(account.upstream_id, names)),
         ("GROUP", |account, names| account.group_id.map_or_else(|| UNKNOWN.to_owned(), |id| names.group(id))),
-        ("ACCOUNT", |account, _| account_name(account)),
+        ("ACCOUNT", |account, _| cell(account.account())),
     ];
     let sentence = match limit.accounts.first() {
         None => "No manifest was downloaded for the registries that this token sees".to_owned(),
@@ -58,7 +58,7 @@ pub(crate) fn pull_limit(limit: &PullLimitUse, names: &Names) -> String {
             let total = of_upstream.map(|account| account.manifest_downloads).fold(0, u64::saturating_add);
             format!(
                 "{} caused {} of {} from upstream `{}`",
-                account_name(most),
+                cell(most.account()),
                 most.manifest_downloads,
                 counted(total, "manifest download"),
                 upstream(most.upstream_id, names)
@@ -94,11 +94,6 @@ fn owner(owner: &TrafficOwner, by: TrafficGrouping, names: &Names) -> String {
 
 fn upstream(id: Option<u64>, names: &Names) -> String {
     id.map_or_else(|| UNKNOWN.to_owned(), |id| names.upstream(id))
-}
-
-fn account_name(account: &ManifestDownloads) -> String {
-    let others = if account.group_id.is_some() { "other accounts" } else { "other groups" };
-    cell(account.principal.as_deref().unwrap_or(others))
 }
 
 fn minute(at: &Time) -> String {

@@ -200,7 +200,7 @@ impl CodeFlow {
         else {
             return Err(SignInError::Unavailable("too many sign-ins wait for the token endpoint".to_owned()));
         };
-        let response = request::post(&*self.exchange, &url, headers, form).await?;
+        let response = request::send(&*self.exchange, &url, headers, Some(form)).await?;
         let TokenResponse { id_token, error } = serde_json::from_slice(&response.body).unwrap_or_default();
         let failed = |kind| Err(ProviderError::new(&url, kind).into());
         match (response.status, id_token, error) {

@@ -23,9 +23,9 @@ use serde::Deserialize;
 use tracing::info;
 use url::Url;
 
+use super::external_identity::ExternalIdentity;
 use super::request::{self, ProviderError, ProviderErrorKind, ProviderResponse};
 use crate::authentication::error::AuthError;
-use crate::authentication::identity_providers::external_identity::ExternalIdentity;
 use crate::authentication::jwt::Subject;
 
 /// After GitLab has confirmed a job, its token is accepted for this long without asking GitLab again. This saves
@@ -191,7 +191,7 @@ async fn request_job(
     let base = request::parse(instance)?;
     let url = request::below(base.clone(), &["api", "v4", "job"]);
     let ProviderResponse { status, body } =
-        request::get(exchange, &url, HeaderMap::from_iter([(JOB_TOKEN, value)])).await?;
+        request::send(exchange, &url, HeaderMap::from_iter([(JOB_TOKEN, value)]), None).await?;
     match status {
         StatusCode::OK => {
             parse(&base, &body).map_err(|reason| ProviderError::new(&url, ProviderErrorKind::Content(reason)))

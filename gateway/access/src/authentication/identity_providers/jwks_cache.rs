@@ -102,7 +102,7 @@ impl CachedKeys {
 impl ProviderKeys {
     pub(super) fn new(exchange: Arc<dyn HttpExchange>) -> Self {
         // The keys of deleted providers are never removed explicitly. The cache evicts them when it is full.
-        let capacity = u64::try_from(limits::IDENTITY_PROVIDERS_MAX).unwrap_or(u64::MAX).saturating_mul(2);
+        let capacity = 2 * limits::IDENTITY_PROVIDERS_MAX as u64;
         Self { exchange, cache: Cache::new(capacity), fetches: SingleFlight::default() }
     }
 

@@ -23,11 +23,11 @@ use serde_json::Value;
 use tracing::info;
 
 use super::claim_rule_matching::{self, Claims};
+use super::external_identity::ExternalIdentity;
 use super::jwks_cache::{KeyFreshness, KeySource, ProviderKeys};
 use super::key_algorithms::{KeyNotFound, KeySet};
 use super::request::ProviderError;
 use crate::authentication::error::AuthError;
-use crate::authentication::identity_providers::external_identity::ExternalIdentity;
 use crate::authentication::jwt::Subject;
 
 pub(super) struct IdTokens {

@@ -56,40 +56,24 @@ pub(super) struct ProviderResponse {
     pub(super) body: Vec<u8>,
 }
 
-/// Sends a GET request. Redirects are not followed.
-pub(super) async fn get(
-    exchange: &dyn HttpExchange,
-    url: &Url,
-    headers: HeaderMap,
-) -> Result<ProviderResponse, ProviderError> {
-    send(exchange, url, headers, None).await
-}
-
-/// Sends a POST request with an encoded form. Redirects are not followed.
-pub(super) async fn post(
+/// Sends a POST request with an encoded `form`, or a GET request without one. Redirects are not followed.
+pub(super) async fn send(
     exchange: &dyn HttpExchange,
     url: &Url,
     mut headers: HeaderMap,
-    form: String,
-) -> Result<ProviderResponse, ProviderError> {
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
-    send(exchange, url, headers, Some(form.into())).await
-}
-
-async fn send(
-    exchange: &dyn HttpExchange,
-    url: &Url,
-    mut headers: HeaderMap,
-    form: Option<Bytes>,
+    form: Option<String>,
 ) -> Result<ProviderResponse, ProviderError> {
     let is_post = form.is_some();
+    if is_post {
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
+    }
     headers.entry(ACCEPT).or_insert(HeaderValue::from_static("application/json"));
     let timeout = limits::IDENTITY_TIMEOUT;
     let request = HttpRequest {
         method: if is_post { Method::POST } else { Method::GET },
         url: url.clone(),
         headers,
-        body: form,
+        body: form.map(Bytes::from),
         timeout,
         bulk: false,
         referred_by: None,
@@ -116,7 +100,7 @@ async fn send(
 /// serves its keys only as `application/jwk-set+json` (RFC 7517 section 8.5) and otherwise answers 406.
 pub(super) async fn get_ok(exchange: &dyn HttpExchange, url: &Url) -> Result<Vec<u8>, ProviderError> {
     let accept = HeaderValue::from_static("application/json, application/jwk-set+json, */*;q=0.1");
-    let ProviderResponse { status, body } = get(exchange, url, HeaderMap::from_iter([(ACCEPT, accept)])).await?;
+    let ProviderResponse { status, body } = send(exchange, url, HeaderMap::from_iter([(ACCEPT, accept)]), None).await?;
     if status == StatusCode::OK { Ok(body) } else { Err(ProviderError::new(url, ProviderErrorKind::Status(status))) }
 }
 

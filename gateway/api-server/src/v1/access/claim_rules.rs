@@ -3,10 +3,9 @@
 
 use roadstead_api::{ClaimRule, ClaimRuleSpec, v1};
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::identity_provider::{self, ClaimRuleSettings};
-use roadstead_proto::configuration::registry::{ClaimRuleId, IdentityProviderId};
+use roadstead_proto::configuration::identity_provider::ClaimRuleSettings;
+use roadstead_proto::configuration::registry::ClaimRuleId;
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::metadata::outcome::Outcome;
 
 use crate::call::{Call, find_group};
 use crate::error::ApiError;
@@ -27,21 +26,8 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-fn settings(fields: &ClaimRuleSpec, configuration: &Configuration) -> Result<ClaimRuleSettings, ApiError> {
-    let provider = IdentityProviderId(fields.provider_id);
-    if !configuration.identity_providers.iter().any(|other| other.id == provider) {
-        return Err(ApiError::NotFound);
-    }
-    Ok(ClaimRuleSettings {
-        provider,
-        group: find_group(configuration, &fields.group_id)?.id,
-        claims: fields.parsed_claims()?,
-        role: fields.role.into(),
-    })
-}
-
-fn find(configuration: &Configuration, id: ClaimRuleId) -> Result<&identity_provider::ClaimRule, ApiError> {
-    configuration.claim_rules.iter().find(|rule| rule.id == id).ok_or(ApiError::NotFound)
+fn find(configuration: &Configuration, id: u64) -> Result<ClaimRule, ApiError> {
+    configuration.claim_rules.iter().find(|rule| rule.id.0 == id).map(ClaimRule::from).ok_or(ApiError::NotFound)
 }
 
 async fn list(call: Call) -> Result<Reply, ApiError> {
@@ -50,28 +36,32 @@ async fn list(call: Call) -> Result<Reply, ApiError> {
 }
 
 async fn show(call: Call) -> Result<Reply, ApiError> {
-    let id = ClaimRuleId(call.id());
-    Reply::json(&ClaimRule::from(find(&call.configuration().await?, id)?))
+    Reply::json(&find(&call.configuration().await?, call.id())?)
 }
 
 async fn create(call: Call, fields: ClaimRuleSpec) -> Result<Reply, ApiError> {
-    let settings = settings(&fields, &call.configuration().await?)?;
-    put(&call, None, settings).await
+    put(&call, None, &fields).await
 }
 
 async fn replace(call: Call, fields: ClaimRuleSpec) -> Result<Reply, ApiError> {
-    let id = ClaimRuleId(call.id());
-    let configuration = call.configuration().await?;
-    find(&configuration, id)?;
-    let settings = settings(&fields, &configuration)?;
-    put(&call, Some(id), settings).await
+    put(&call, Some(ClaimRuleId(call.id())), &fields).await
 }
 
-async fn put(call: &Call, id: Option<ClaimRuleId>, settings: ClaimRuleSettings) -> Result<Reply, ApiError> {
+async fn put(call: &Call, id: Option<ClaimRuleId>, fields: &ClaimRuleSpec) -> Result<Reply, ApiError> {
+    let configuration = call.configuration().await?;
+    if let Some(id) = id {
+        find(&configuration, id.0)?;
+    }
+    let provider = configuration.identity_providers.iter().find(|provider| provider.id.0 == fields.provider_id);
+    let settings = ClaimRuleSettings {
+        provider: provider.ok_or(ApiError::NotFound)?.id,
+        group: find_group(&configuration, &fields.group_id)?.id,
+        claims: fields.parsed_claims()?,
+        role: fields.role.into(),
+    };
     let at_most = CLAIM_RULES_PER_PROVIDER;
-    let (outcome, configuration) = call.change(Command::PutClaimRule { id, settings, at_most }).await?;
-    let Outcome::ClaimRulePut(id) = outcome else { return Err(ApiError::unexpected(&outcome)) };
-    Reply::json(&ClaimRule::from(find(&configuration, id)?))
+    let (id, configuration) = call.save(Command::PutClaimRule { id, settings, at_most }).await?;
+    Reply::json(&find(&configuration, id)?)
 }
 
 async fn delete(call: Call) -> Result<Reply, ApiError> {

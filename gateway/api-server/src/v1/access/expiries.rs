@@ -3,7 +3,6 @@
 use roadstead_api::{Expiry, v1};
 use roadstead_base::telemetry::expiry_warnings::Expiring;
 use roadstead_proto::configuration::registry::GroupId;
-use roadstead_proto::configuration::token::Role;
 use roadstead_upkeep::expiry_watch;
 
 use crate::call::AccessCall;
@@ -16,11 +15,11 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn list(call: AccessCall) -> Result<Reply, ApiError> {
-    let snapshot = call.common.snapshots.current();
-    let now = call.common.clock.now();
+    let snapshot = call.snapshot();
+    let now = call.now();
     let caller = &call.caller;
     let is_visible = |expiring: &Expiring| match expiring {
-        _ if caller.role == Role::Admin => true,
+        _ if call.is_admin() => true,
         // Every caller may see the server's own certificate, because clients receive it anyway. Only admins see the
         // other certificate files, because their names can contain the hosts of other groups' upstreams.
         Expiring::File(name) => name == "server",

@@ -5,7 +5,6 @@ use std::collections::HashSet;
 use roadstead_api::{self as api, GroupName, GroupSpec, v1};
 use roadstead_proto::configuration::registry::{Group, GroupId};
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::metadata::outcome::Outcome;
 
 use crate::call::{Call, find_group};
 use crate::error::ApiError;
@@ -33,9 +32,8 @@ async fn list(call: Call) -> Result<Reply, ApiError> {
 }
 
 async fn create(call: Call, fields: GroupSpec) -> Result<Reply, ApiError> {
-    let (outcome, configuration) = call.change(Command::CreateGroup(fields.parsed_path()?)).await?;
-    let Outcome::GroupCreated(id) = outcome else { return Err(ApiError::unexpected(&outcome)) };
-    Reply::json(&api::Group::from(find_group(&configuration, &GroupName::Id(id.0))?))
+    let (id, configuration) = call.save(Command::CreateGroup(fields.parsed_path()?)).await?;
+    Reply::json(&api::Group::from(find_group(&configuration, &GroupName::Id(id))?))
 }
 
 async fn show(call: Call) -> Result<Reply, ApiError> {

@@ -2,11 +2,9 @@
 
 use roadstead_api::{IdentityProvider, IdentityProviderSpec, v1};
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::identity_provider;
 use roadstead_proto::configuration::registry::IdentityProviderId;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::metadata::outcome::Outcome;
 
 use crate::call::Call;
 use crate::error::ApiError;
@@ -23,11 +21,9 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-fn find(
-    configuration: &Configuration,
-    id: IdentityProviderId,
-) -> Result<&identity_provider::IdentityProvider, ApiError> {
-    configuration.identity_providers.iter().find(|provider| provider.id == id).ok_or(ApiError::NotFound)
+fn find(configuration: &Configuration, id: u64) -> Result<IdentityProvider, ApiError> {
+    let provider = configuration.identity_providers.iter().find(|provider| provider.id.0 == id);
+    provider.map(IdentityProvider::from).ok_or(ApiError::NotFound)
 }
 
 async fn list(call: Call) -> Result<Reply, ApiError> {
@@ -36,8 +32,7 @@ async fn list(call: Call) -> Result<Reply, ApiError> {
 }
 
 async fn show(call: Call) -> Result<Reply, ApiError> {
-    let id = IdentityProviderId(call.id());
-    Reply::json(&IdentityProvider::from(find(&call.configuration().await?, id)?))
+    Reply::json(&find(&call.configuration().await?, call.id())?)
 }
 
 async fn create(call: Call, fields: IdentityProviderSpec) -> Result<Reply, ApiError> {
@@ -45,17 +40,15 @@ async fn create(call: Call, fields: IdentityProviderSpec) -> Result<Reply, ApiEr
 }
 
 async fn replace(call: Call, fields: IdentityProviderSpec) -> Result<Reply, ApiError> {
-    let id = IdentityProviderId(call.id());
-    find(&call.configuration().await?, id)?;
-    put(&call, Some(id), &fields).await
+    find(&call.configuration().await?, call.id())?;
+    put(&call, Some(IdentityProviderId(call.id())), &fields).await
 }
 
 async fn put(call: &Call, id: Option<IdentityProviderId>, fields: &IdentityProviderSpec) -> Result<Reply, ApiError> {
     let settings = fields.parsed()?;
     let at_most = limits::IDENTITY_PROVIDERS_MAX;
-    let (outcome, configuration) = call.change(Command::PutIdentityProvider { id, settings, at_most }).await?;
-    let Outcome::IdentityProviderPut(id) = outcome else { return Err(ApiError::unexpected(&outcome)) };
-    Reply::json(&IdentityProvider::from(find(&configuration, id)?))
+    let (id, configuration) = call.save(Command::PutIdentityProvider { id, settings, at_most }).await?;
+    Reply::json(&find(&configuration, id)?)
 }
 
 async fn delete(call: Call) -> Result<Reply, ApiError> {

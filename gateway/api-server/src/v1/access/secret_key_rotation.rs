@@ -44,9 +44,8 @@ async fn show(call: AccessCall) -> Result<Reply, ApiError> {
 /// already uses that key.
 fn password(call: &AccessCall, upstream: &Upstream) -> Result<Option<Command>, SealError> {
     let keyring = &call.services.keyring;
-    let of_another = |secret: &SealedSecret| KeyId(secret.key_id) != keyring.current();
     let credentials = upstream.settings.credentials.as_ref();
-    let Some(credentials) = credentials.filter(|credentials| of_another(&credentials.password)) else {
+    let Some(credentials) = credentials.filter(|stored| KeyId(stored.password.key_id) != keyring.current()) else {
         return Ok(None);
     };
     let opened = keyring.open(Purpose::UpstreamPassword, &credentials.password)?;

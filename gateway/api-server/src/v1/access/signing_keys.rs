@@ -6,7 +6,6 @@ use roadstead_base::secrets::jwt_crypto;
 use roadstead_proto::configuration::registry::SigningKeyId;
 use roadstead_proto::configuration::{Configuration, token};
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::metadata::outcome::Outcome;
 
 use crate::call::AccessCall;
 use crate::error::ApiError;
@@ -21,10 +20,9 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// The ID of the key that signs new JWTs: the newest key that is still active.
-fn current(configuration: &Configuration) -> Option<SigningKeyId> {
-    let keys = configuration.signing_keys.iter().filter(|key| key.retired_at.is_none());
-    keys.map(|key| key.id).max()
+/// The IDs of the keys that are not retired. The newest of them signs new JWTs.
+fn active(configuration: &Configuration) -> impl Iterator<Item = SigningKeyId> {
+    configuration.signing_keys.iter().filter(|key| key.retired_at.is_none()).map(|key| key.id)
 }
 
 fn body(configuration: &Configuration, key: &token::SigningKey) -> SigningKey {
@@ -32,7 +30,7 @@ fn body(configuration: &Configuration, key: &token::SigningKey) -> SigningKey {
         id: key.id.0,
         created_at: key.created_at.into(),
         retired_at: key.retired_at.map(Time::from),
-        signs: current(configuration) == Some(key.id),
+        signs: active(configuration).max() == Some(key.id),
     }
 }
 
@@ -43,36 +41,32 @@ async fn list(call: AccessCall) -> Result<Reply, ApiError> {
 }
 
 /// Adds a key. Retries once if another client added one at the same time.
-async fn add(call: &AccessCall) -> Result<(SigningKeyId, Configuration), ApiError> {
+async fn add(call: &AccessCall) -> Result<(u64, Configuration), ApiError> {
     let made = jwt_crypto::make().map_err(ApiError::internal)?;
-    let sealed = call.services.keyring.seal(Purpose::SigningKey, &made.private);
-    let sealed = sealed.map_err(ApiError::internal)?;
+    let sealed = call.services.keyring.seal(Purpose::SigningKey, &made.private).map_err(ApiError::internal)?;
     let mut is_first = true;
     loop {
         let newest = call.configuration().await?.signing_keys.iter().map(|key| key.id).max();
         let command = Command::AddSigningKey { sealed: sealed.clone(), public: made.public, newest };
-        match call.change(command).await {
-            Ok((Outcome::SigningKeyAdded(id), configuration)) => return Ok((id, configuration)),
-            Ok((outcome, _)) => return Err(ApiError::unexpected(&outcome)),
+        match call.save(command).await {
             Err(ApiError::Changed) if is_first => is_first = false,
-            Err(error) => return Err(error),
+            result => return result,
         }
     }
 }
 
 async fn create(call: AccessCall) -> Result<Reply, ApiError> {
     let (id, configuration) = add(&call).await?;
-    let key = configuration.signing_keys.iter().find(|key| key.id == id).ok_or(ApiError::NotFound)?;
+    let key = configuration.signing_keys.iter().find(|key| key.id.0 == id).ok_or(ApiError::NotFound)?;
     Reply::json(&body(&configuration, key))
 }
 
 async fn retire(call: AccessCall) -> Result<Reply, ApiError> {
     let id = SigningKeyId(call.id());
     let configuration = call.configuration().await?;
-    let key = configuration.signing_keys.iter().find(|key| key.id == id).ok_or(ApiError::NotFound)?;
-    let is_last = configuration.signing_keys.iter().filter(|key| key.retired_at.is_none()).count() == 1;
+    configuration.signing_keys.iter().find(|key| key.id == id).ok_or(ApiError::NotFound)?;
     // A new key is added before the last active key is retired, because all sign-ins fail without an active key.
-    if key.retired_at.is_none() && is_last {
+    if active(&configuration).eq([id]) {
         add(&call).await?;
     }
     call.change(Command::RetireSigningKey(id)).await?;

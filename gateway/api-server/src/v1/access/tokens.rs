@@ -11,7 +11,6 @@ use roadstead_proto::configuration::token::{TOKEN_PREFIX, TokenHash};
 use roadstead_proto::image::digest::encode_hex;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::{Command, CreateToken};
-use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::time::Timestamp;
 
 use crate::call::{Call, find_group};
@@ -19,7 +18,6 @@ use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
 use crate::services::newest_available;
-use crate::v1::listed_group;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -33,7 +31,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn list(call: Call, query: GroupQuery) -> Result<Reply, ApiError> {
-    let group = listed_group(&call, &call.configuration().await?, query.group_id.as_ref())?;
+    let group = call.listed_group(&call.configuration().await?, query.group_id.as_ref())?;
     let tokens = newest_available(|read| call.common.meta.tokens(group, read)).await?;
     call.page_of(&tokens, |view| Token::new(&view.token, view.last_used_at))
 }
@@ -75,7 +73,7 @@ fn chosen(token: &Secret) -> Result<Secret, ApiError> {
 
 async fn create(call: Call, fields: TokenSpec) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
-    let now = call.common.clock.now();
+    let now = call.now();
     let secret = fields.token.as_ref().map_or_else(make, chosen)?;
     let create = CreateToken {
         group: find_group(&configuration, &fields.group_id)?.id,
@@ -103,10 +101,9 @@ async fn rotate_admin(call: Call) -> Result<Reply, ApiError> {
 
 /// Applies a command that creates a token, and answers with the token and its value.
 async fn store(call: &Call, command: Command, secret: &Secret) -> Result<Reply, ApiError> {
-    let (outcome, configuration) = call.change(command).await?;
-    let Outcome::TokenCreated(id) = outcome else { return Err(ApiError::unexpected(&outcome)) };
+    let (id, configuration) = call.save(command).await?;
     // Another admin may already have revoked the new token.
-    let token = configuration.tokens.iter().find(|token| token.id == id).ok_or(ApiError::NotFound)?;
+    let token = configuration.tokens.iter().find(|token| token.id.0 == id).ok_or(ApiError::NotFound)?;
     Reply::json(&NewToken { common: Token::new(token, None), token: secret.expose().to_owned() })
 }
 
@@ -116,10 +113,9 @@ async fn revoke(call: Call) -> Result<Reply, ApiError> {
 }
 
 async fn create_for_login(call: Call) -> Result<Reply, ApiError> {
-    let snapshots = &call.common.snapshots;
     let caller = &call.caller;
-    let now = call.common.clock.now();
-    snapshots.wait_for_signing_key().await;
+    let now = call.now();
+    call.common.snapshots.wait_for_signing_key().await;
     // A JWT should not outlive the CI job that it is issued to, but a GitLab job token does not say when the job ends.
     // Such a caller therefore gets the short `JWT_LIFETIME` instead of `LOGIN_TOKEN_LIFETIME`.
     let is_endless_job = caller.token().is_none() && caller.ends_at().is_none();
@@ -131,7 +127,6 @@ async fn create_for_login(call: Call) -> Result<Reply, ApiError> {
         name: caller.name().name.to_owned(),
         scopes: None,
     };
-    let token = jwt::issue(&snapshots.current().signing, &grant, lifetime, now);
-    let token = token.map_err(ApiError::internal)?;
+    let token = jwt::issue(&call.snapshot().signing, &grant, lifetime, now).map_err(ApiError::internal)?;
     Reply::json(&LoginToken { token: token.expose().to_owned(), expires_at: now.after(lifetime).into() })
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use roadstead_api::{Deletion, Pulled, PulledQuery, RecordBody, RecordKind, Story, v1};
+use roadstead_api::{Deletion, Pulled, PulledQuery, Record, RecordBody, RecordKind, Story, v1};
 use roadstead_proto::configuration::registry::{GroupId, RegistryId};
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::image_reference::{ImageReference, with_reference};
@@ -11,7 +11,7 @@ use roadstead_proto::limits;
 use roadstead_proto::records::story::search::{STORIES_FOUND_MAX, StoryQuery};
 use roadstead_proto::records::story::search_terms::SearchTerms;
 use roadstead_proto::time::Timestamp;
-use roadstead_records::audit::read::{AuditFilter, AuditSearch};
+use roadstead_records::audit::read::{AuditError, AuditFilter, AuditSearch};
 
 use super::why_cause_and_visibility;
 use crate::call::DiagnosisCall;
@@ -32,14 +32,10 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![Route::with(v1::SHOW_PULLED, pulled)]
 }
 
-fn search(registry: RegistryId, repository: &RepositoryName, from: Timestamp, now: Timestamp) -> AuditSearch {
-    let filter = AuditFilter {
-        kind: Some(RecordKind::Pull),
-        registry: Some(registry.0),
-        image: repository.as_str().parse().ok(),
-        ..AuditFilter::default()
-    };
-    AuditSearch { from, to: Timestamp(now.0 + 1), filter, skip: 0, take: RECORDS_MAX }
+/// Reads the newest audit records from `from` until now.
+async fn search(call: &DiagnosisCall, filter: AuditFilter, from: Timestamp) -> Result<Vec<Record>, AuditError> {
+    let query = AuditSearch { from, to: Timestamp(call.now().0 + 1), filter, skip: 0, take: RECORDS_MAX };
+    Ok(call.services.audit_reader.read(call.caller.group, &query).await?.records)
 }
 
 async fn pulled(
@@ -49,14 +45,20 @@ async fn pulled(
     let image: ImageReference = image.parse().map_err(|_| ApiError::invalid("image"))?;
     let repositories = Vec::from_iter(image.repository.official().into_iter().chain([image.repository.clone()]));
     let registry = call.registry(&call.configuration().await?, registry_id)?;
-    let now = call.common.clock.now();
+    let now = call.now();
     let mut pulled = false;
     if let Some(since) = since_ms {
-        let query = search(registry.id, &image.repository, Timestamp(since).max(now.before(SUCCESSES_OF)), now);
-        let found = call.services.audit_reader.read(call.caller.group, &query).await.map_err(read_error)?;
+        let filter = AuditFilter {
+            kind: Some(RecordKind::Pull),
+            registry: Some(registry.id.0),
+            image: image.repository.as_str().parse().ok(),
+            ..AuditFilter::default()
+        };
+        let records =
+            search(&call, filter, Timestamp(since).max(now.before(SUCCESSES_OF))).await.map_err(read_error)?;
         // Only successful requests show that the image was pulled through this cache. After a refused request, the
         // client may have got the image from another registry.
-        pulled = found.records.iter().any(|record| {
+        pulled = records.iter().any(|record| {
             let RecordBody::Pull(pull) = &record.body else { return false };
             let requested = pull.requested.as_deref().and_then(|name| name.split([':', '@']).next());
             pull.status < 400 && repositories.iter().any(|name| requested.unwrap_or(&pull.image) == name.as_str())
@@ -75,7 +77,7 @@ pub(super) async fn last_failure(
     repository: &RepositoryName,
     references: &[Reference],
 ) -> Option<Story> {
-    let now = call.common.clock.now();
+    let now = call.now();
     let reference = references.iter().find(|reference| reference.tag().is_some()).cloned();
     let image = ImageReference { registry: Some(registry), namespace: None, repository: repository.clone(), reference };
     let query = StoryQuery {
@@ -103,18 +105,11 @@ pub(super) async fn last_deletion(
     repository: &RepositoryName,
     reference: &Reference,
 ) -> Option<Deletion> {
-    let now = call.common.clock.now();
     let filter = AuditFilter { kind: Some(RecordKind::Change), group: Some(group.0), ..AuditFilter::default() };
-    let query = AuditSearch {
-        from: now.before(limits::FAILURES_SHOWN_FOR),
-        to: Timestamp(now.0 + 1),
-        filter,
-        skip: 0,
-        take: RECORDS_MAX,
-    };
-    let read = tokio::time::timeout(LOOK_FOR, call.services.audit_reader.read(call.caller.group, &query)).await;
+    let read =
+        tokio::time::timeout(LOOK_FOR, search(call, filter, call.now().before(limits::FAILURES_SHOWN_FOR))).await;
     let name = Some(with_reference(repository.as_str(), &reference.to_string()));
-    let record = read.ok()?.ok()?.records.into_iter().find(|record| {
+    let record = read.ok()?.ok()?.into_iter().find(|record| {
         matches!(&record.body, RecordBody::Change(change)
             if change.action == "cache_entry.delete" && change.outcome == "ok" && change.object.name == name)
     })?;

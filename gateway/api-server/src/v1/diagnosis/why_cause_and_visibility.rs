@@ -13,19 +13,19 @@ use std::time::Duration;
 use roadstead_access::authentication::{AuthenticatedPrincipal, Principal};
 use roadstead_access::authorization;
 use roadstead_api::{self as api, CauseCount, Step, Story, Why, WhyQuery, v1};
-use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::limits;
 use roadstead_proto::records::story::search::{FoundStories, STORIES_FOUND_MAX, StoryQuery};
 use roadstead_proto::records::story::search_terms::SearchTerms;
 use roadstead_proto::records::story::{self, ANONYMOUS, Cause};
-use roadstead_proto::time::{Timestamp, millis};
+use roadstead_proto::time::millis;
 
 use super::story_outline::outline;
 use crate::call::DiagnosisCall;
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::{AnonymousCall, Route};
+use crate::services::Common;
 
 const STORIES_DEFAULT: usize = 20;
 /// How long an anonymous caller waits before each search of the recorded pull failures. Such searches also run one at a
@@ -47,13 +47,10 @@ fn account(caller: &AuthenticatedPrincipal) -> String {
     caller.name().with_kind(caller.name().account)
 }
 
-fn query_of(
-    now: Timestamp,
-    snapshot: &Snapshot,
-    WhyQuery { text, cause, limit }: WhyQuery,
-) -> Result<StoryQuery, ApiError> {
+fn query_of(common: &Common, WhyQuery { text, cause, limit }: WhyQuery) -> Result<StoryQuery, ApiError> {
+    let (now, snapshot) = (common.clock.now(), common.snapshots.current());
     let text = text.unwrap_or_default();
-    let terms = SearchTerms::of(&text).with_prefixes(|prefix| snapshot.prefixes.get(prefix));
+    let terms = SearchTerms::of(&text).with_prefixes(|prefix| snapshot.prefixes.get(prefix).copied());
     if terms.is_empty() && !text.trim().is_empty() {
         return Err(ApiError::field("text", "has no request ID, no image and no known message of a client"));
     }
@@ -74,12 +71,12 @@ pub(super) async fn search(call: &DiagnosisCall, mut query: StoryQuery) -> (Foun
 }
 
 async fn why(call: DiagnosisCall, query: WhyQuery) -> Result<Reply, ApiError> {
-    let query = query_of(call.common.clock.now(), &call.common.snapshots.current(), query)?;
+    let query = query_of(&call.common, query)?;
     Reply::json(&find_cause(query, Some(&call.caller), |query| search(&call, query)).await)
 }
 
 async fn why_without_token(call: AnonymousCall, query: WhyQuery) -> Result<Reply, ApiError> {
-    let query = query_of(call.common.clock.now(), &call.common.snapshots.current(), query)?;
+    let query = query_of(&call.common, query)?;
     let terms = &query.terms;
     let needs_no_story = terms.cause_at_client().is_some() || terms.is_unauthorized() || terms.shows_no_failure();
     if !terms.is_specific() && !needs_no_story {
@@ -122,8 +119,9 @@ async fn find_cause<F: Future<Output = (FoundStories, bool)>>(
 async fn search_anonymous(call: &AnonymousCall, query: StoryQuery) -> (FoundStories, bool) {
     let AnonymousCall { client, is_anonymous_pull_on, .. } = *call;
     let snapshot = call.common.snapshots.current();
-    let is_open =
-        |registry| authorization::may_pull_from(&snapshot, &Principal::Anonymous, registry, is_anonymous_pull_on);
+    let is_open = |registry| {
+        authorization::registry_access(&snapshot, &Principal::Anonymous, registry, is_anonymous_pull_on).is_ok()
+    };
     if !query.terms.is_specific() || !snapshot.registries.keys().copied().any(is_open) {
         return (FoundStories::default(), true);
     }

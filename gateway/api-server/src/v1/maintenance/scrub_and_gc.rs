@@ -104,9 +104,9 @@ async fn verify_all(call: &MaintenanceCall, progress: &Progress) -> Result<Scrub
             scrub.error = Some(format!("not all objects could be read: {error}"));
         }
         progress.report(&scrub);
-        after = match verified.next {
-            Some(next) => Some(next),
-            None => return Ok(scrub),
-        };
+        after = verified.next;
+        if after.is_none() {
+            return Ok(scrub);
+        }
     }
 }

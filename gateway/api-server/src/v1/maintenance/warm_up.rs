@@ -4,7 +4,6 @@ use roadstead_access::authentication::Principal;
 use roadstead_api::{ScheduledWarmUp, WARM_UP_HOURS_DEFAULT, WarmUpFields, WarmUpSpec, WarmedImage, v1};
 use roadstead_cache::warm_up::{WarmUpError, WarmUpProgress, WarmUpRequest};
 use roadstead_proto::configuration::registry::{Registry, WarmUp};
-use roadstead_proto::configuration::token::Role;
 use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 use roadstead_upkeep::warm_up_schedule::FAILURES_KEPT;
 use tracing::info;
@@ -43,7 +42,7 @@ async fn download(call: MaintenanceCall, fields: WarmUpFields) -> Result<Reply, 
             if failures <= FAILURES_KEPT {
                 info!(request = ?call.request, image, error = error.detail(), "an image could not be downloaded");
             }
-            WarmedImage::failed(image, if call.caller.role == Role::Admin { error.detail() } else { error.to_string() })
+            WarmedImage::failed(image, if call.is_admin() { error.detail() } else { error.to_string() })
         };
         let mut stored = Vec::new();
         for name in fields.image_names() {
@@ -52,10 +51,14 @@ async fn download(call: MaintenanceCall, fields: WarmUpFields) -> Result<Reply, 
             drop(turn);
             match result {
                 Ok(image) => {
-                    let repository = Some(image.permit.repository().to_string());
-                    let upstream =
-                        image.permit.registry().upstreams.first().map(|view| view.upstream.settings.name.clone());
-                    progress.send(&WarmedImage { repository, upstream, ..warmed(&name, &image.progress, true) }).await;
+                    let (repository, source) = (image.permit.repository(), image.permit.registry().upstreams.first());
+                    let line = WarmedImage {
+                        repository: Some(repository.to_string()),
+                        name: source.map(|view| view.full_name(repository)),
+                        upstream: source.map(|view| view.upstream.settings.name.clone()),
+                        ..warmed(&name, &image.progress, true)
+                    };
+                    progress.send(&line).await;
                     stored.push((name, image));
                 }
                 Err(error) => progress.send(&failed(name, &error)).await,
@@ -72,13 +75,11 @@ async fn download(call: MaintenanceCall, fields: WarmUpFields) -> Result<Reply, 
 fn warmed(image: &str, state: &WarmUpProgress, is_complete: bool) -> WarmedImage {
     WarmedImage {
         image: image.to_owned(),
-        repository: None,
-        upstream: None,
         digest: Some(state.digest.to_string()),
         bytes: state.bytes,
         stored_bytes: state.stored_bytes,
         is_complete,
-        error: None,
+        ..WarmedImage::default()
     }
 }
 

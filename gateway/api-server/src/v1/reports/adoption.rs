@@ -5,11 +5,9 @@ use std::sync::atomic::Ordering;
 
 use futures::{Stream, StreamExt as _};
 use roadstead_api::{Adoption, AdoptionQuery, RuleTrial, RuleTrialQuery, UsageFormat, csv, v1};
-use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::registry::{GroupId, RegistryId};
+use roadstead_proto::configuration::registry::{GroupId, Registry};
 use roadstead_proto::configuration::rule::{Rule, RulesError};
-use roadstead_proto::configuration::token::Role;
 use roadstead_proto::day::Day;
 use roadstead_proto::records::statistics::{Series, StatisticsQuery};
 
@@ -21,8 +19,9 @@ use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::report_cache::{Count, CountSource};
 use crate::router::Route;
-use crate::rule_trial::RuleTrialReport;
-use crate::v1::listed_group;
+use crate::rules::completion_and_doubts::RuleCheck;
+use crate::rules::trial::RuleTrialReport;
+use crate::v1::settings::rules::check_registry;
 
 const WEEKS_DEFAULT: u32 = 4;
 const WEEKS_MAX: u32 = 53;
@@ -32,7 +31,7 @@ const QUERIES_AT_ONCE: usize = 4;
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::with(v1::TRY_RULE, try_rule),
-        Route::with(v1::TRY_REGISTRY_RULE, try_registry_rule),
+        Route::with(v1::TRY_GROUP_RULE, try_group_rule),
         Route::with(v1::SHOW_ADOPTION, show),
     ]
 }
@@ -42,15 +41,17 @@ async fn show(call: ReportCall, query: AdoptionQuery) -> Result<Reply, ApiError>
     // the configuration. Otherwise a change between the two reads would make an outdated report look current.
     let source = CountSource { changes: call.common.changes.load(Ordering::Relaxed), entries: Vec::new() };
     let configuration = call.configuration().await?;
-    let mut group = listed_group(&call, &configuration, query.group_id.as_ref())?;
-    let registry = query.registry_id.map(|id| call.registry(&configuration, id)).transpose()?;
-    if registry.as_ref().is_some_and(|registry| *group.get_or_insert(registry.group) != registry.group) {
-        return Err(ApiError::NotFound);
+    let mut group = call.listed_group(&configuration, query.group_id.as_ref())?;
+    let registry = query.registry_id;
+    if let Some(id) = registry {
+        let owner = call.registry(&configuration, id)?.group;
+        if *group.get_or_insert(owner) != owner {
+            return Err(ApiError::NotFound);
+        }
     }
-    let registry = registry.map(|registry| registry.id);
     let days = within("weeks", query.weeks, WEEKS_DEFAULT, WEEKS_MAX)? * WEEK_DAYS;
     let count = || count(call.clone(), configuration, group, registry, days);
-    let key = (group, query.registry_id, days);
+    let key = (group, registry, days);
     let adoption = call.services.adoption_reports.get(key, source, call.caller.group, count, call.until_end()).await?;
     if query.format == Some(UsageFormat::Csv) {
         return Ok(Reply::new(to_csv(&adoption), csv::MEDIA_TYPE));
@@ -62,12 +63,11 @@ async fn count(
     call: ReportCall,
     configuration: Configuration,
     group: Option<GroupId>,
-    registry: Option<RegistryId>,
+    registry: Option<u64>,
     days: u32,
 ) -> Result<Count<Adoption>, ApiError> {
     call.common.snapshots.wait_for(configuration.revision).await;
-    let mut report =
-        AdoptionReport::new(&call.services.hardened_tags, &configuration, &call.common.snapshots.current(), group);
+    let mut report = AdoptionReport::new(&call.services.hardened_tags, &configuration, &call.snapshot(), group);
     let mut weeks = read_weeks(&call, Series::Images, group, registry, days).await;
     let mut rows_read = 0;
     while let Some(week) = weeks.next().await {
@@ -82,7 +82,7 @@ async fn count(
         report.add_refused(position, week).await;
     }
     let mut adoption = report.finish();
-    rules::add(&mut adoption, &call.common.snapshots.current(), call.common.clock.now()).await;
+    rules::add(&mut adoption, &call.snapshot(), call.now()).await;
     let principals: usize = adoption.images.iter().map(|image| 1 + image.principals.len()).sum();
     let rows = principals + (1 + adoption.teams.len()) * adoption.weeks.len();
     Ok(Count { is_provisional: adoption.unchecked_images > 0, result: Arc::new(adoption), rows_read, rows })
@@ -91,32 +91,48 @@ async fn count(
 async fn try_rule(call: ReportCall, query: RuleTrialQuery) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let upstream = call.upstream(&configuration, call.id())?;
-    let group = (call.caller.role != Role::Admin).then_some(upstream.group);
-    let trial = run_trial(&call, query, group, None, |rule| RuleTrialReport::new(&upstream, rule)).await?;
+    let group = (!call.is_admin()).then_some(upstream.group);
+    let report = RuleTrialReport::new(&configuration, &upstream, &parse_rule(&query)?);
+    let trial = run_trial(&call, &query, group, report).await?;
     Reply::json(&RuleTrial { has_other_groups: group.is_some() && configuration.is_shared(&upstream), ..trial })
 }
 
-async fn try_registry_rule(call: ReportCall, query: RuleTrialQuery) -> Result<Reply, ApiError> {
-    let registry = call.registry_in_path().await?;
-    let start = |rule| RuleTrialReport::of_registry(&registry, rule, call.common.clock.now());
-    Reply::json(&run_trial(&call, query, Some(registry.group), Some(registry.id), start).await?)
+async fn try_group_rule(call: ReportCall, query: RuleTrialQuery) -> Result<Reply, ApiError> {
+    let configuration = call.configuration().await?;
+    let group = call.group(&configuration)?;
+    let rule = parse_rule(&query)?;
+    check_registry(&configuration, group.id, &rule)?;
+    call.common.snapshots.wait_for(configuration.revision).await;
+    let snapshot = call.snapshot();
+    let holds_in =
+        |one: &&Registry| one.group == group.id && rule.registry.as_ref().is_none_or(|only| *only == one.name);
+    let registries =
+        configuration.registries.iter().filter(holds_in).filter_map(|one| snapshot.registries.get(&one.id));
+    let check = RuleCheck { call: &call, snapshot: &snapshot, registries: registries.collect() };
+    let rule = check.complete(rule).await?;
+    let report = RuleTrialReport::of_group(&configuration, &group, &rule, call.now());
+    let mut trial = run_trial(&call, &query, Some(group.id), report).await?;
+    trial.doubts.extend(check.doubts(&rule, trial.refused.first()).await);
+    Reply::json(&trial)
 }
 
-/// Evaluates the proposed rule in `query` against the past pulls of a group or a registry, without applying it.
+fn parse_rule(query: &RuleTrialQuery) -> Result<Rule, ApiError> {
+    query.rule.parse().map_err(|error| ApiError::field("rule", error))
+}
+
+/// Evaluates a proposed rule against the past pulls of a group, or of all groups, without applying it.
 async fn run_trial(
     call: &ReportCall,
-    query: RuleTrialQuery,
+    query: &RuleTrialQuery,
     group: Option<GroupId>,
-    registry: Option<RegistryId>,
-    start: impl FnOnce(Rule) -> Result<RuleTrialReport, RulesError>,
+    report: Result<RuleTrialReport<'_>, RulesError>,
 ) -> Result<RuleTrial, ApiError> {
-    let rule: Rule = query.rule.parse().map_err(|error| ApiError::field("rule", error))?;
     let days = within("days", query.days, WEEKS_DEFAULT * WEEK_DAYS, WEEKS_MAX * WEEK_DAYS)?;
-    let mut report = start(rule).map_err(|error| ApiError::field("rules", error))?;
+    let mut report = report.map_err(|error| ApiError::field("rules", error))?;
     let _slot = call.services.usage_reports.take(&call.caller.group).await;
-    let mut weeks = read_weeks(call, Series::Images, group, registry, days).await;
+    let mut weeks = read_weeks(call, Series::Images, group, None, days).await;
     while let Some(week) = weeks.next().await {
-        report.add(week?).await;
+        report.add(week.ok()).await;
     }
     Ok(report.finish(days))
 }
@@ -132,7 +148,7 @@ pub(super) async fn read_weeks(
     call: &ReportCall,
     series: Series,
     group: Option<GroupId>,
-    registry: Option<RegistryId>,
+    registry: Option<u64>,
     days: u32,
 ) -> impl Stream<Item = Result<WeekOfPulls, ApiError>> + Unpin {
     let statistics = &call.services.statistics;
@@ -140,7 +156,7 @@ pub(super) async fn read_weeks(
     let read_week = move |(from, to): (Day, Day)| async move {
         let query = StatisticsQuery {
             group: group.map(|group| group.0),
-            registry: registry.map(|registry| registry.0),
+            registry,
             by_group: true,
             by_registry: true,
             by_upstream: true,
@@ -151,13 +167,13 @@ pub(super) async fn read_weeks(
         };
         Ok(WeekOfPulls::new(from, to, statistics.read(call.caller.group, &query).await?))
     };
-    let weeks = weeks::weeks(Day::of(call.common.clock.now()), days);
+    let weeks = weeks::weeks(Day::of(call.now()), days);
     futures::stream::iter(weeks).map(read_week).buffered(QUERIES_AT_ONCE).boxed()
 }
 
 fn to_csv(adoption: &Adoption) -> String {
     let mut text = "group_id,upstream_id,image,tag,counterpart_upstream_id,counterpart_image,counterpart_tag,team,principal,pulls,\
-                    last_pulled_at,refused,registry_id,counterpart_is_newer,rule,rule_from\r\n"
+                    last_pulled_at,refused,registry_id,counterpart_is_newer,rule,rule_from,name,counterpart_name\r\n"
         .to_owned();
     for image in &adoption.images {
         for one in &image.principals {
@@ -178,6 +194,8 @@ fn to_csv(adoption: &Adoption) -> String {
                 &image.counterpart.is_newer,
                 &one.rule.as_ref().map(|rule| rule.effect.to_string()).unwrap_or_default(),
                 &one.rule.as_ref().and_then(|rule| Some(rule.from.as_ref()?.to_string())).unwrap_or_default(),
+                &image.name,
+                &image.counterpart.name,
             ]);
         }
     }

@@ -1,10 +1,9 @@
 //! The handler that searches the audit log.
 
-use http::header::HeaderName;
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderName, HeaderValue};
 use roadstead_api::{AuditQuery, iso8601, v1};
 use roadstead_proto::limits;
-use roadstead_records::audit::read::{self, AuditError, AuditFilter};
+use roadstead_records::audit::read::{AuditError, AuditFilter, AuditSearch};
 use tracing::warn;
 
 use super::filters::{authorise, image, span};
@@ -13,7 +12,6 @@ use crate::error::ApiError;
 use crate::pagination::ListExtent;
 use crate::reply::Reply;
 use crate::router::Route;
-use crate::v1::listed_group;
 
 /// The response header that says how far back in time the audit log was searched. To search older records, a client
 /// repeats the request with this value as the parameter `to`.
@@ -25,7 +23,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
-    let group = listed_group(&call, &configuration, query.group_id.as_ref())?;
+    let group = call.listed_group(&configuration, query.group_id.as_ref())?;
     authorise(&call, &configuration, query.registry_id, query.upstream_id)?;
     let (from, to) = span(&call, query.from.as_deref(), query.to.as_deref())?;
     let page = call.page;
@@ -35,9 +33,9 @@ async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply, ApiError> {
         group: group.map(|group| group.0),
         registry: query.registry_id,
         upstream: query.upstream_id,
-        image: image(query.image.as_deref())?,
+        image: image(&call, query.image.as_deref())?,
         principal: query.principal,
-        error: query.error.clone(),
+        error: query.error,
     };
     let skip = usize::try_from(page.page - 1).unwrap_or(usize::MAX).saturating_mul(size);
     if skip.saturating_add(size) > limits::AUDIT_RECORDS_MAX {
@@ -46,19 +44,11 @@ async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply, ApiError> {
             "page is too far down: after {most} records, ask for an earlier `to`"
         )));
     }
-    let found = call
-        .services
-        .audit_reader
-        .read(call.caller.group, &read::AuditSearch { from, to, filter, skip, take: size })
-        .await;
-    let found = found.map_err(read_error)?;
-    let extent = ListExtent { has_next: found.has_next, total: None };
-    let reply = call.paged(&found.records, extent)?;
-    let mut headers = HeaderMap::new();
-    if let Some(value) = found.looked_back_to.and_then(|at| HeaderValue::from_str(&iso8601::format(at)).ok()) {
-        headers.insert(LOOKED_BACK_TO, value);
-    }
-    Ok(reply.with(headers))
+    let search = AuditSearch { from, to, filter, skip, take: size };
+    let found = call.services.audit_reader.read(call.caller.group, &search).await.map_err(read_error)?;
+    let reply = call.paged(&found.records, ListExtent { has_next: found.has_next, total: None })?;
+    let time = found.looked_back_to.and_then(|at| HeaderValue::from_str(&iso8601::format(at)).ok());
+    Ok(reply.with(time.into_iter().map(|time| (LOOKED_BACK_TO, time)).collect()))
 }
 
 pub(crate) fn read_error(error: AuditError) -> ApiError {

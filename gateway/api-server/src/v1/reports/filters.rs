@@ -1,9 +1,7 @@
 //! The filters that reports have in common, and which of their values a caller may use.
 
 use roadstead_api::iso8601;
-use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::token::Role;
 use roadstead_proto::day::Day;
 use roadstead_proto::image::filter::ImageFilter;
 use roadstead_proto::image_reference::without_registry;
@@ -31,15 +29,21 @@ pub(super) fn span(
     to: Option<&str>,
 ) -> Result<(Timestamp, Timestamp), ApiError> {
     // The end is exclusive, so 1 ms is added to include the records of the current millisecond.
-    let now = Timestamp(call.common.clock.now().0.saturating_add(1));
+    let now = Timestamp(call.now().0.saturating_add(1));
     let to = time("to", to, true)?.unwrap_or(now);
     let from = time("from", from, false)?.unwrap_or_else(|| Day::of(to).before(DAYS).start());
     Ok((from, to))
 }
 
-pub(super) fn image(text: Option<&str>) -> Result<Option<ImageFilter>, ApiError> {
-    let text = text.map(without_registry).filter(|text| !text.is_empty());
-    text.map(|text| text.parse().map_err(|_| ApiError::invalid("image"))).transpose()
+/// Parses the parameter `image`. Its host is ignored, because statistics and most failed pulls have none. The host of
+/// an upstream may include a path, as in `harbor.example/proxy`.
+pub(super) fn image(call: &ReportCall, text: Option<&str>) -> Result<Option<ImageFilter>, ApiError> {
+    let text = text.unwrap_or_default();
+    let snapshot = call.snapshot();
+    let visible = snapshot.upstreams().filter(|view| call.caller.can_see(view.pulling_group()));
+    let paths = visible.filter_map(|view| text.strip_prefix(&*view.host)?.strip_prefix('/'));
+    let path = paths.min_by_key(|path| path.len()).unwrap_or(without_registry(text));
+    (!path.is_empty()).then(|| path.parse().map_err(|_| ApiError::invalid("image"))).transpose()
 }
 
 /// Checks that the caller can see the registry and the upstream. Admins may also ask about deleted ones.
@@ -49,7 +53,7 @@ pub(super) fn authorise(
     registry: Option<u64>,
     upstream: Option<u64>,
 ) -> Result<(), ApiError> {
-    if call.caller.role == Role::Admin {
+    if call.is_admin() {
         return Ok(());
     }
     registry.map(|id| call.registry(configuration, id)).transpose()?;

@@ -7,6 +7,7 @@ use roadstead_api::{ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageTag,
 use roadstead_proto::cache::entry::{CachedEntry, EntryRef};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::image_reference::without_registry;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::query::EntryQuery;
 
@@ -17,7 +18,6 @@ use crate::image_listing::ImagePulls;
 use crate::reply::Reply;
 use crate::router::Route;
 use crate::services::newest_available;
-use crate::v1::listed_group;
 
 /// The maximum number of pages that are read when the cache entries of a repository are listed. Each page costs a scan
 /// of all entries of the repository.
@@ -28,24 +28,26 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn show(call: ReportCall, ImageDetailsQuery { image }: ImageDetailsQuery) -> Result<Reply, ApiError> {
-    let repository: RepositoryName = image.parse().map_err(|_| ApiError::invalid("image"))?;
+    without_registry(&image).parse::<RepositoryName>().map_err(|_| ApiError::invalid("image"))?;
     let configuration = call.configuration().await?;
     let registry = call.registry(&configuration, call.id())?;
-    let group = listed_group(&call, &configuration, None)?;
+    let group = call.listed_group(&configuration, None)?;
     let listing = listing(&call, &configuration, group).await?;
     let mut details = ImageDetails { is_complete: true, ..ImageDetails::default() };
     let mut teams = BTreeMap::<&str, u64>::new();
     for link in configuration.links_of(registry.id) {
+        let Some(upstream) = configuration.upstream(link.upstream) else { continue };
+        let path = image.strip_prefix(&upstream.full_name(registry.group, "")).unwrap_or(&image);
+        let Ok(repository) = path.parse::<RepositoryName>() else { continue };
         let key = (repository.clone(), link.upstream);
         let pulls = listing.pulls.get(&key);
         for (team, count) in pulls.into_iter().flat_map(|pulls| &pulls.teams) {
             let sum = teams.entry(team).or_default();
             *sum = sum.saturating_add(*count);
         }
-        let upstream = configuration.upstream(link.upstream);
         // Upstreams of other groups are skipped, because their cache entries would reveal which images those groups
         // use.
-        if upstream.is_none_or(|upstream| group.is_some_and(|group| upstream.group != group)) {
+        if group.is_some_and(|group| upstream.group != group) {
             continue;
         }
         let listed = listing.images.get(&key);
@@ -65,8 +67,8 @@ async fn show(call: ReportCall, ImageDetailsQuery { image }: ImageDetailsQuery) 
 /// The API form of a cached tag. `None` if the cache entry is for a digest, or if its upstream is unknown.
 fn tag(call: &ReportCall, cached: &CachedEntry, pulls: Option<&ImagePulls>) -> Option<ImageTag> {
     let tag = cached.entry.reference.tag()?;
-    let view = call.common.snapshots.current().upstream(cached.entry.upstream)?;
-    let validity = call.services.client.validity(&view, tag, cached.checked_at, call.common.clock.now());
+    let view = call.snapshot().upstream(cached.entry.upstream)?;
+    let validity = call.services.client.validity(&view, tag, cached.checked_at, call.now());
     Some(ImageTag {
         tag: tag.to_string(),
         upstream_id: cached.entry.upstream.0,

@@ -10,7 +10,7 @@ use futures::StreamExt as _;
 use roadstead_api::{IMAGE_USE_DAYS, Image, ImageCounts, ImageKind, ImageOrder, ImageQuery, Images, v1};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
-use roadstead_proto::configuration::rule::{Effect, ImageRules};
+use roadstead_proto::configuration::rule::ClientRules;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::day::Day;
 use roadstead_proto::limits;
@@ -22,14 +22,12 @@ use roadstead_proto::time::Timestamp;
 use super::adoption::read_weeks;
 use super::storage::for_each_object;
 use crate::adoption::report::AdoptionReport;
-use crate::adoption::rules;
 use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::image_listing::{ImageKey, ImageListing, ListedImage};
 use crate::reply::Reply;
 use crate::report_cache::{Count, CountSource};
 use crate::router::Route;
-use crate::v1::listed_group;
 
 /// Time limit of the search for failed pulls. Without a raft quorum the search takes longer, and the images are then
 /// listed without their failures.
@@ -41,18 +39,24 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn list(call: ReportCall, query: ImageQuery) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
-    let group = listed_group(&call, &configuration, query.group_id.as_ref())?;
+    let group = call.listed_group(&configuration, query.group_id.as_ref())?;
     let listing = listing(&call, &configuration, group).await?;
     let search = query.search.map(|text| text.to_ascii_lowercase());
     let digests = query.digest.map(|text| if text.contains(':') { text } else { format!("sha256:{text}") });
     let digests = digests.map(|start| listing.with_digest(&start.to_ascii_lowercase()));
+    let hosts: HashMap<_, _> = configuration.upstreams.iter().map(|one| (one.id, one.settings.host())).collect();
+    let name = |key: &ImageKey| format!("{}/{}", hosts.get(&key.1).map_or("", String::as_str), key.0);
+    // A plain word is not searched in hosts, or `docker` would find all images of Docker Hub.
+    let contains = |key: &ImageKey, text: &str| {
+        key.0.as_str().contains(text) || (text.contains(['.', ':']) && name(key).contains(text))
+    };
     let matches = |key: &ImageKey| {
-        query.image.as_deref().is_none_or(|name| key.0.as_str() == name)
-            && search.as_deref().is_none_or(|text| key.0.as_str().contains(text))
+        query.image.as_deref().is_none_or(|text| key.0.as_str() == text || name(key) == text)
+            && search.as_deref().is_none_or(|text| contains(key, text))
             && digests.as_ref().is_none_or(|digests| digests.contains_key(key))
     };
     let mut images: Vec<_> = listing.images.iter().filter(|(key, _)| matches(key)).collect();
-    let used_since = Day::of(call.common.clock.now()).before(IMAGE_USE_DAYS - 1).start();
+    let used_since = Day::of(call.now()).before(IMAGE_USE_DAYS - 1).start();
     let matching = counts(&call, images.iter().map(|(_, image)| *image), used_since);
     images.retain(|(_, image)| query.only.is_none_or(|kind| is_of_kind(&call, image, kind, used_since)));
     // The sort is stable, so ties stay in the order of their names.
@@ -71,7 +75,7 @@ async fn list(call: ReportCall, query: ImageQuery) -> Result<Reply, ApiError> {
         matching,
         total_images: listing.images.len() as u64,
         total_bytes: listing.bytes,
-        similar: similar.map(ToString::to_string),
+        similar: similar.map(name),
         is_complete: !listing.is_cut,
     };
     call.paged(&body, extent)
@@ -117,21 +121,20 @@ pub(super) fn shown(
     let (repository, id) = key;
     let upstream = configuration.upstream(*id);
     let registries: Vec<_> = configuration.registries_using(*id).filter(|one| call.caller.can_see(one.group)).collect();
+    let snapshot = call.snapshot();
     let is_denied_by_registries = !registries.is_empty()
-        && registries.iter().all(|one| {
-            let rules = ImageRules::of_client(&one.rules, String::new, call.common.clock.now()).with_name(repository);
-            rules.verdict(None).is_some_and(|deciding| deciding.rule.effect == Effect::Deny)
+        && registries.iter().filter_map(|one| snapshot.registries.get(&one.id)).all(|view| {
+            let rules = ClientRules::new(&view.rules, &view.registry.name, String::new, call.now());
+            view.upstream(*id).is_some_and(|at| rules.of_image(&at.full_name(repository)).denial(None).is_some())
         });
-    let looks_like_host = repository.as_str().split_once('/').is_some_and(|(first, _)| first.contains('.'));
-    let hosts =
-        upstream.filter(|one| one.settings.needs_host() || looks_like_host).map(|one| one.settings.namespaces());
-    let host = hosts.and_then(|mut hosts| hosts.find(|host| !host.as_str().contains(':')));
+    // Another group may know the upstream under another host.
+    let first = registries.iter().min_by_key(|one| (upstream.is_some_and(|own| own.group != one.group), one.id.0));
     Image {
         image: repository.to_string(),
-        pulled_as: host.map_or_else(|| repository.to_string(), |host| format!("{host}/{repository}")),
+        name: upstream.map_or_else(|| repository.to_string(), |one| one.full_name(one.group, repository)),
         upstream_id: id.0,
         upstream_name: upstream.map(|upstream| upstream.settings.name.clone()).unwrap_or_default(),
-        registry_id: registries.iter().map(|one| one.id.0).min(),
+        registry_id: first.map(|one| one.id.0),
         bytes: image.bytes,
         shared_bytes: image.shared_bytes,
         pulls: image.pulls,
@@ -171,7 +174,22 @@ async fn count(
     let mut listing = ImageListing::default();
     let is_complete = for_each_object(&call, |object| listing.add_object(object, &hardened)).await?;
     listing.is_cut |= !is_complete;
-    count_pulls(&call, &configuration, group, &mut listing).await?;
+    let mut report =
+        AdoptionReport::new(&call.services.hardened_tags, &configuration, &call.snapshot(), group).without_waiting();
+    let mut weeks = read_weeks(&call, Series::Images, group, None, IMAGE_USE_DAYS).await;
+    while let Some(week) = weeks.next().await {
+        let week = week?;
+        listing.is_cut |= !week.is_complete;
+        for pulls in &week.pulls {
+            listing.add_pulls(pulls);
+        }
+        report.add(week).await;
+    }
+    for replaceable in report.finish().images {
+        let Ok(repository) = replaceable.image.parse() else { continue };
+        let key = (repository, UpstreamId(replaceable.upstream_id));
+        listing.add_counterpart(&key, replaceable.tag.unwrap_or_default(), replaceable.counterpart.tagged());
+    }
     add_failures(&call, &configuration, group, &mut listing).await;
     Ok(Count { rows_read: listing.rows_read, rows: listing.rows(), is_provisional: false, result: Arc::new(listing) })
 }
@@ -184,7 +202,7 @@ async fn add_failures(
     group: Option<GroupId>,
     listing: &mut ImageListing,
 ) {
-    let now = call.common.clock.now();
+    let now = call.now();
     let last_failures_since = Some(now.before(limits::FAILURES_SHOWN_FOR));
     let query = StoryQuery { group, last_failures_since, now, limit: STORIES_FOUND_MAX, ..StoryQuery::default() };
     let Ok((found, _)) = tokio::time::timeout(FAILURES_TIMEOUT, call.services.stories.search(&query)).await else {
@@ -198,34 +216,4 @@ async fn add_failures(
             listing.add_failure(&(repository.clone(), link.upstream), story.at);
         }
     }
-}
-
-async fn count_pulls(
-    call: &ReportCall,
-    configuration: &Configuration,
-    group: Option<GroupId>,
-    listing: &mut ImageListing,
-) -> Result<(), ApiError> {
-    let mut report =
-        AdoptionReport::new(&call.services.hardened_tags, configuration, &call.common.snapshots.current(), group)
-            .without_waiting();
-    let mut weeks = read_weeks(call, Series::Images, group, None, IMAGE_USE_DAYS).await;
-    while let Some(week) = weeks.next().await {
-        let week = week?;
-        listing.is_cut |= !week.is_complete;
-        for pulls in &week.pulls {
-            listing.add_pulls(pulls);
-        }
-        report.add(week).await;
-    }
-    let mut adoption = report.finish();
-    rules::add(&mut adoption, &call.common.snapshots.current(), call.common.clock.now()).await;
-    for replaceable in adoption.images {
-        let Ok(repository) = replaceable.image.parse() else { continue };
-        let without_host = format!("{}:{}", replaceable.counterpart.image, replaceable.counterpart.tag);
-        let counterpart = replaceable.replacement.unwrap_or(without_host);
-        let key = (repository, UpstreamId(replaceable.upstream_id));
-        listing.add_counterpart(&key, replaceable.tag.unwrap_or_default(), counterpart);
-    }
-    Ok(())
 }

@@ -7,5 +7,5 @@ pub(crate) mod image_details_and_purge;
 pub(crate) mod images;
 mod savings;
 pub(crate) mod storage;
-pub(crate) mod traffic;
+pub(crate) mod traffic_savings_and_refusals;
 pub(crate) mod usage;

@@ -7,7 +7,6 @@ use roadstead_proto::cache::entry::ContentKind;
 use roadstead_proto::cache::object::{ObjectsQuery, ReferencedObject};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
-use roadstead_proto::configuration::token::Role;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::query::Consistency;
@@ -18,7 +17,6 @@ use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
-use crate::v1::listed_group;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::with(v1::SHOW_STORAGE, show)]
@@ -26,20 +24,20 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn show(call: ReportCall, query: StorageQuery) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
-    let group = listed_group(&call, &configuration, query.group_id.as_ref())?;
+    let group = call.listed_group(&configuration, query.group_id.as_ref())?;
     let grouping = query.group_by.unwrap_or(StorageGrouping::Upstream);
     let _slot = call.services.storage_counts.take(&call.caller.group).await;
-    let mut counts = Counts::new(&configuration, group, grouping, call.caller.role == Role::Admin);
+    let mut counts = Counts::new(&configuration, group, grouping, call.is_admin());
     let is_complete = for_each_object(&call, |object| counts.add(object)).await?;
     let usage = call.common.store_usage().await?;
-    let of_admin = |bytes: u64| (call.caller.role == Role::Admin).then_some(bytes);
+    let of_admin = |bytes: u64| call.is_admin().then_some(bytes);
     Reply::json(&Storage {
         region: call.common.region.to_string(),
         used_bytes: of_admin(usage.bytes()),
         reclaimable_bytes: of_admin(usage.retired_bytes),
         limit_bytes: call.services.objects.limit().and_then(of_admin),
         is_complete,
-        uses: counts.uses(),
+        uses: counts.uses(&configuration),
     })
 }
 
@@ -148,7 +146,10 @@ impl Counts {
         }
     }
 
-    fn uses(self) -> Vec<StorageUse> {
+    fn uses(self, configuration: &Configuration) -> Vec<StorageUse> {
+        let name = |user: &User| {
+            Some(configuration.upstream(user.upstream?)?.full_name(user.group, user.repository.as_ref()?))
+        };
         let mut uses: Vec<StorageUse> = self
             .users
             .into_iter()
@@ -156,6 +157,7 @@ impl Counts {
                 group_id: user.group.0,
                 registry_id: user.registry.map(|id| id.0),
                 upstream_id: user.upstream.map(|id| id.0),
+                name: name(&user),
                 image: user.repository.map(|repository| repository.to_string()),
                 objects: count.objects,
                 bytes: count.bytes,

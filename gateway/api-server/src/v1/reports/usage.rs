@@ -3,6 +3,7 @@
 use http::HeaderValue;
 use http::header::HeaderName;
 use roadstead_api::{Usage, UsageFormat, UsageGrouping, UsageQuery, csv, v1};
+use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::limits;
 use roadstead_proto::records::statistics::{Resolution, Series, StatisticsPage, StatisticsQuery};
 
@@ -12,7 +13,6 @@ use crate::error::ApiError;
 use crate::pagination::ListExtent;
 use crate::reply::Reply;
 use crate::router::Route;
-use crate::v1::listed_group;
 
 /// The response header that is set if the usage report is incomplete because some data was not read.
 const INCOMPLETE: HeaderName = HeaderName::from_static("x-incomplete");
@@ -23,7 +23,8 @@ pub(crate) fn routes() -> Vec<Route> {
 
 fn to_csv(rows: &[Usage]) -> String {
     let number = |number: Option<u64>| number.map(|number| number.to_string()).unwrap_or_default();
-    let mut text = "day,registry_id,upstream_id,image,tag,principal,pulls,hits,bytes,last_pulled_at\r\n".to_owned();
+    let mut text =
+        "day,registry_id,upstream_id,image,tag,principal,pulls,hits,bytes,last_pulled_at,name\r\n".to_owned();
     for row in rows {
         text += &csv::line(&[
             &row.day.as_deref().unwrap_or_default(),
@@ -36,6 +37,7 @@ fn to_csv(rows: &[Usage]) -> String {
             &row.hits,
             &row.bytes,
             &row.last_pulled_at,
+            &row.name.as_deref().unwrap_or_default(),
         ]);
     }
     text
@@ -43,7 +45,7 @@ fn to_csv(rows: &[Usage]) -> String {
 
 async fn usage(call: ReportCall, query: UsageQuery) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
-    let group = listed_group(&call, &configuration, query.group_id.as_ref())?;
+    let group = call.listed_group(&configuration, query.group_id.as_ref())?;
     authorise(&call, &configuration, query.registry_id, None)?;
     let (from, to) = span(&call, query.from.as_deref(), query.to.as_deref())?;
     let is_csv = query.format == Some(UsageFormat::Csv);
@@ -58,7 +60,7 @@ async fn usage(call: ReportCall, query: UsageQuery) -> Result<Reply, ApiError> {
         resolution: if by_day { Resolution::Day } else { Resolution::Total }.into(),
         group: group.map(|group| group.0),
         registry: query.registry_id,
-        image: image(query.image.as_deref())?.map(|filter| filter.as_str().to_owned()),
+        image: image(&call, query.image.as_deref())?.map(|filter| filter.as_str().to_owned()),
         by_registry: keeps(UsageGrouping::Image),
         by_upstream: keeps(UsageGrouping::Image),
         by_image: keeps(UsageGrouping::Image),
@@ -71,7 +73,13 @@ async fn usage(call: ReportCall, query: UsageQuery) -> Result<Reply, ApiError> {
     call.services.statistics.flush().await;
     let StatisticsPage { rows, has_next, is_cut } =
         call.services.statistics.read(call.caller.group, &statistics_query).await?;
-    let rows: Vec<_> = rows.into_iter().map(|row| Usage::new(row, by_day)).collect();
+    let snapshot = call.snapshot();
+    let full_name = |row: &Usage| {
+        let view = snapshot.registries.get(&RegistryId(row.registry_id?))?.upstream(UpstreamId(row.upstream_id?))?;
+        Some(format!("{}/{}", view.host, row.image.as_ref()?))
+    };
+    let named = |row: Usage| Usage { name: full_name(&row).or(row.image.clone()), ..row };
+    let rows: Vec<_> = rows.into_iter().map(|row| named(Usage::new(row, by_day))).collect();
     let mut headers = page.headers(ListExtent { has_next, total: None }, &call.base, &call.uri);
     if is_cut {
         headers.insert(INCOMPLETE, HeaderValue::from_static("true"));
@@ -92,7 +100,7 @@ mod tests {
         row.principal = Some("token:a \"b\", c".to_owned());
         row.image = Some("library/python".to_owned());
         row.tag = Some("=1".to_owned());
-        let line = ",,,library/python,'=1,\"token:a \"\"b\"\", c\",0,0,0,1970-01-01T00:00:00.000Z\r\n";
+        let line = ",,,library/python,'=1,\"token:a \"\"b\"\", c\",0,0,0,1970-01-01T00:00:00.000Z,\r\n";
         assert_eq!(to_csv(&[row]).split_once("\r\n").unwrap().1, line);
     }
 }

@@ -1,20 +1,19 @@
 //! The handlers for virtual registries, including the settings that the GitLab-compatible `/api/v4` does not have.
 
+use std::collections::BTreeSet;
+
 use roadstead_access::authorization;
-use roadstead_api::{FullRegistry, FullRegistryFields, GroupQuery, RegistryUpstream, Rule, UpstreamOrder, v1};
-use roadstead_base::oci::upstream_for_host::by_namespace;
+use roadstead_api::{FullRegistry, FullRegistryFields, GroupQuery, RegistryUpstream, UpstreamOrder, v1};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::prefix::Prefix;
 use roadstead_proto::configuration::registry::{Registry, UpstreamId};
-use roadstead_proto::configuration::token::Role;
+use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 
-use crate::audited_changes::rule_changes;
 use crate::call::{ChangeOptions, SettingsCall};
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
-use crate::v1::listed_group;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -36,7 +35,6 @@ fn full(call: &SettingsCall, configuration: &Configuration, registry: &Registry)
         pull_prefix: registry.pull_prefix(),
         prefix: registry.chosen_prefix.as_ref().map(Prefix::to_string),
         official_images: registry.official_images,
-        rules: Rule::of_registry(&registry.rules),
         mirrors: mirrors(configuration, registry),
         default_mirror: call.services.mirror_registry == Some(registry.id),
         warm_up_failures: registry.warm_up.as_ref().and_then(|list| list.last_run.as_ref()).map_or(0, |run| run.failed),
@@ -45,16 +43,14 @@ fn full(call: &SettingsCall, configuration: &Configuration, registry: &Registry)
 
 fn mirrors(configuration: &Configuration, registry: &Registry) -> Vec<String> {
     let upstreams = configuration.links_of(registry.id).filter_map(|link| configuration.upstream(link.upstream));
-    let upstreams: Vec<_> = upstreams.map(|upstream| upstream.used_by(registry.group)).collect();
-    let mut names: Vec<String> =
-        by_namespace(registry.group, upstreams.iter()).into_keys().map(|name| name.to_string()).collect();
-    names.sort();
-    names
+    let hosts =
+        upstreams.flat_map(|upstream| upstream.naming_for(registry.group).namespaces()).flat_map(Namespace::aliases);
+    hosts.map(|host| host.to_string()).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 async fn list(call: SettingsCall, query: GroupQuery) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
-    let group = listed_group(&call, &configuration, query.group_id.as_ref())?;
+    let group = call.listed_group(&configuration, query.group_id.as_ref())?;
     let matches = |registry: &&Registry| group.is_none_or(|group| registry.group == group);
     let registries = configuration.registries.iter().filter(matches);
     call.page_of(registries, |registry| full(&call, &configuration, registry))
@@ -73,23 +69,29 @@ async fn update(call: SettingsCall, fields: FullRegistryFields) -> Result<Reply,
     if let Some(new) = prefix.as_ref().filter(|new| **new != registry.chosen_prefix) {
         check_prefix(&call, new.as_ref())?;
     }
-    let rules = fields.parsed_rules()?;
-    let changes = rules.as_ref().and_then(|rules| rule_changes(&registry.rules.to_vec(), &rules.to_vec()));
     let command = Command::UpdateRegistry(UpdateRegistry {
-        rules,
         anonymous_pull,
         prefix,
         official_images,
         ..UpdateRegistry::of(registry.id)
     });
-    let options = ChangeOptions { rules: changes, open_shared_upstreams: open_shared_upstreams == Some(true) };
+    change(&call, &registry, command, open_shared_upstreams).await
+}
+
+/// Applies a change of `registry`, and answers with its new settings.
+async fn change(
+    call: &SettingsCall,
+    registry: &Registry,
+    command: Command,
+    open_shared_upstreams: Option<bool>,
+) -> Result<Reply, ApiError> {
+    let options = ChangeOptions { rules: None, open_shared_upstreams: open_shared_upstreams == Some(true) };
     let (_, configuration) = call.change_with(command, options).await?;
-    let registry = call.registry(&configuration, registry.id.0)?;
-    Reply::json(&full(&call, &configuration, &registry))
+    Reply::json(&full(call, &configuration, &call.registry(&configuration, registry.id.0)?))
 }
 
 fn check_prefix(call: &SettingsCall, prefix: Option<&Prefix>) -> Result<(), ApiError> {
-    let reason = if call.caller.role != Role::Admin {
+    let reason = if !call.is_admin() {
         "can only be set by an admin, because all groups share these names"
     } else if call.services.mirror_registry.is_some() && prefix.is_some_and(Prefix::may_be_hub_account) {
         "could be an account at Docker Hub, and would take its requests from clients that use Roadstead as a mirror; choose one \
@@ -114,10 +116,7 @@ async fn replace_upstreams(call: SettingsCall, order: UpstreamOrder) -> Result<R
         registry: registry.id,
         upstreams: order.upstream_ids.into_iter().map(UpstreamId).collect(),
         at_most: call.common.limits.upstreams_per_registry,
-        across_groups: call.caller.role == Role::Admin,
+        across_groups: call.is_admin(),
     };
-    let options = ChangeOptions { rules: None, open_shared_upstreams: order.open_shared_upstreams == Some(true) };
-    let (_, configuration) = call.change_with(command, options).await?;
-    let registry = call.registry(&configuration, registry.id.0)?;
-    Reply::json(&full(&call, &configuration, &registry))
+    change(&call, &registry, command, order.open_shared_upstreams).await
 }

@@ -1,11 +1,14 @@
-//! The handlers that read and change the image rules of an upstream, and change those of a registry.
+//! The handlers that read and change the rules of an upstream, and the rules and pins of a group.
+
+use std::collections::HashSet;
 
 use roadstead_api::{Rule, RuleChange, RuleList, v1};
-use roadstead_proto::clock::Clock as _;
-use roadstead_proto::configuration::rule::{self as domain, Effect, RegistryRules, RulesError};
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::rule::{self as domain, Effect, GroupRules};
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::day::Day;
-use roadstead_proto::metadata::command::{Command, UpdateRegistry};
+use roadstead_proto::metadata::command::Command;
 use roadstead_proto::time::Timestamp;
 
 use crate::audited_changes::rule_changes;
@@ -19,7 +22,8 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::new(v1::LIST_RULES, show),
         Route::with(v1::REPLACE_RULES, replace),
-        Route::with(v1::CHANGE_REGISTRY_RULES, change),
+        Route::new(v1::LIST_GROUP_RULES, list),
+        Route::with(v1::CHANGE_GROUP_RULES, change),
     ]
 }
 
@@ -46,43 +50,64 @@ async fn replace(call: Call, RuleList { rules, if_updated_at }: RuleList) -> Res
     Reply::json(&Rule::list(&upstream.settings.rules))
 }
 
-/// Adds and removes rules of a registry. Retries if another client has changed the rules at the same time.
+async fn list(call: Call) -> Result<Reply, ApiError> {
+    Reply::json(&Rule::of_group(&call.group(&call.configuration().await?)?.rules))
+}
+
+/// Changes the rules of a group. Retries if another client has changed them at the same time.
 async fn change(call: Call, change: RuleChange) -> Result<Reply, ApiError> {
     for _ in 0..CHANGE_TRIES_MAX {
-        let registry = call.registry_in_path().await?;
-        let before = registry.rules.to_vec();
-        let rules = changed(&before, &change, call.common.clock.now())?;
-        let changes = rule_changes(&before, &rules.to_vec());
-        let update = UpdateRegistry {
-            rules: Some(rules.clone()),
-            if_rules: Some(registry.rules),
-            ..UpdateRegistry::of(registry.id)
+        let configuration = call.configuration().await?;
+        let group = call.group(&configuration)?;
+        let before = group.rules.to_vec();
+        let rules = changed(before.clone(), &change, call.now())?;
+        let after = rules.to_vec();
+        after.iter().try_for_each(|rule| check_registry(&configuration, group.id, rule))?;
+        let options = ChangeOptions { rules: rule_changes(&before, &after), ..Default::default() };
+        let [before, after] = [before, after].map(HashSet::<_>::from_iter);
+        let command = Command::ChangeRules {
+            group: group.id,
+            rules: rules.filtered(|rule| rule.effect != Effect::Pin || !before.contains(rule)),
+            unpinned: group.rules.filtered(|rule| rule.effect == Effect::Pin && !after.contains(rule)),
+            if_rules: group.rules.filtered(|rule| rule.effect != Effect::Pin),
         };
-        match call
-            .change_with(Command::UpdateRegistry(update), ChangeOptions { rules: changes, ..Default::default() })
-            .await
-        {
+        match call.change_with(command, options).await {
             Err(ApiError::Changed) => {}
-            result => return result.and_then(|_| Reply::json(&Rule::of_registry(&rules))),
+            result => return result.and_then(|_| Reply::json(&Rule::of_group(&rules))),
         }
     }
     Err(ApiError::Changed)
 }
 
-/// Returns the rules with `change` applied. Expired `pin` and `release` rules are dropped, so that they do not count
-/// towards the limit on the number of rules.
-fn changed(before: &[domain::Rule], change: &RuleChange, now: Timestamp) -> Result<RegistryRules, ApiError> {
-    let mut rules = before.to_vec();
-    for text in &change.remove {
-        let text = text
-            .parse::<domain::Rule>()
-            .map_err(|error| ApiError::field("remove", format_args!("has a text that {error}")))?
-            .to_string();
-        let absent = || ApiError::field("remove", format_args!("names a rule that the registry does not have: {text}"));
-        rules.remove(rules.iter().position(|rule| rule.to_string() == text).ok_or_else(absent)?);
+pub(crate) fn check_registry(all: &Configuration, group: GroupId, rule: &domain::Rule) -> Result<(), ApiError> {
+    match &rule.registry {
+        Some(name) if !all.registries.iter().any(|registry| registry.group == group && registry.name == *name) => {
+            Err(ApiError::field("registry", format_args!("`{name}` does not exist in the group")))
+        }
+        _ => Ok(()),
     }
-    rules.retain(|rule| !(matches!(rule.effect, Effect::Pin | Effect::Release) && rule.has_ended(now)));
-    for mut rule in Rule::parse_for_registry(&change.add).map_err(|error| ApiError::field("add", error))?.to_vec() {
+}
+
+/// Returns the rules with `change` applied. Pins and releases that have ended are dropped.
+fn changed(mut rules: Vec<domain::Rule>, change: &RuleChange, now: Timestamp) -> Result<GroupRules, ApiError> {
+    let is_manual = |rule: &domain::Rule| matches!(rule.effect, Effect::Pin | Effect::Release);
+    let parse = |field, rules| Rule::parse_for_group(rules).map_err(|error| ApiError::field(field, error));
+    // A rule that is removed and added in one change is edited, and keeps its number.
+    let mut position = usize::MAX;
+    for text in &change.remove {
+        let normal = text.parse::<domain::Rule>().map(|rule| rule.to_string());
+        let normal = normal.map_err(|error| ApiError::field("remove", format_args!("has a text that {error}")))?;
+        let absent = || ApiError::field("remove", format_args!("names a rule that the group does not have: {normal}"));
+        position = rules.iter().position(|rule| [text, &normal].contains(&&rule.to_string())).ok_or_else(absent)?;
+        rules.remove(position);
+    }
+    rules.retain(|rule| !(is_manual(rule) && rule.has_ended(now)));
+    if let Some(declared) = &change.declared.rules {
+        let declared = parse("rules", declared)?.to_vec();
+        rules.retain(|rule| is_manual(rule) && !declared.iter().any(|other| other.has_subject_of(rule)));
+        rules.splice(..0, declared);
+    }
+    for mut rule in parse("add", &change.add)?.to_vec() {
         if rule.has_ended(now) {
             return Err(ApiError::field("add", "has a rule whose end (until) has passed"));
         }
@@ -91,7 +116,7 @@ fn changed(before: &[domain::Rule], change: &RuleChange, now: Timestamp) -> Resu
             rule.until = Some(Day::of(now.after(longest)).after(1).start());
         }
         rules.retain(|other| !other.has_subject_of(&rule));
-        rules.push(rule);
+        rules.insert(std::mem::replace(&mut position, usize::MAX).min(rules.len()), rule);
     }
-    RegistryRules::new(rules).map_err(|error: RulesError| ApiError::field("rules", error))
+    GroupRules::new(rules).map_err(|error| ApiError::field("rules", error))
 }

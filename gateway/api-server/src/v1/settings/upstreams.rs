@@ -10,14 +10,12 @@ use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::fleet::SourceFailure;
-use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_upstream::health::cluster_failures::FailingSources;
 
 use crate::call::{Call, SettingsCall, find_group};
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
-use crate::v1::listed_group;
 use crate::v4::upstreams::{create_upstream, new_settings, update_upstream};
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -32,7 +30,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn list(call: SettingsCall, query: GroupQuery) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
-    let group = listed_group(&call, &configuration, query.group_id.as_ref())?;
+    let group = call.listed_group(&configuration, query.group_id.as_ref())?;
     let used = group.map(|group| used_by(&configuration, group)).unwrap_or_default();
     let matches =
         |upstream: &&Upstream| group.is_none_or(|group| upstream.group == group || used.contains(&upstream.id));
@@ -58,7 +56,8 @@ fn shown(
     limits: &HashMap<UpstreamId, PullLimit>,
     upstream: &Upstream,
 ) -> FullUpstream {
-    let group = if call.caller.can_see(upstream.group) { upstream.group } else { call.caller.group };
+    let is_own = call.caller.can_see(upstream.group);
+    let group = if is_own { upstream.group } else { call.caller.group };
     let mut shown = FullUpstream::from(&upstream.used_by(group));
     shown.registry_upstreams = UpstreamPosition::list(configuration, upstream.id);
     shown.failure = failure(call, configuration, failing, upstream);
@@ -68,7 +67,7 @@ fn shown(
         let registry = configuration.registry(RegistryId(position.registry_id));
         registry.is_some_and(|registry| call.caller.can_see(registry.group))
     };
-    if !call.caller.can_see(upstream.group) {
+    if !is_own {
         shown.registry_upstreams.retain(is_visible);
         shown.auth_as = None;
         shown.auth_file = None;
@@ -83,12 +82,12 @@ fn reply(call: &SettingsCall, configuration: &Configuration, upstream: &Upstream
 /// Returns the pull rate limit that each upstream reported most recently. A limit is left out if it was reported in
 /// response to a group that the caller may not see.
 fn pull_limits(call: &SettingsCall) -> HashMap<UpstreamId, PullLimit> {
-    let snapshot = call.common.snapshots.current();
+    let snapshot = call.snapshot();
     let views = snapshot.upstreams().filter(|view| call.caller.can_see(view.pulling_group()));
     let mut budgets: Vec<_> =
         views.filter_map(|view| Some((view.upstream.id, call.services.client.rate_budget(view)?))).collect();
     budgets.sort_by_key(|(_, budget)| budget.at);
-    let now = call.common.clock.now();
+    let now = call.now();
     let monotonic = call.common.clock.monotonic();
     let limits = budgets.into_iter().map(|(upstream, budget)| {
         let limit = PullLimit {
@@ -113,7 +112,7 @@ pub(crate) fn failure(
     let uses_it = |group| group == upstream.group || used_by(configuration, group).contains(&upstream.id);
     let SourceFailure { gateway, age, cause, refuses_credentials } =
         failing.of(upstream, |group| call.caller.can_see(group) && uses_it(group))?;
-    Some(UpstreamFailure { at: call.common.clock.now().before(age).into(), gateway, cause, refuses_credentials })
+    Some(UpstreamFailure { at: call.now().before(age).into(), gateway, cause, refuses_credentials })
 }
 
 async fn show(call: SettingsCall) -> Result<Reply, ApiError> {
@@ -136,15 +135,14 @@ async fn update(call: SettingsCall, fields: UpstreamSpec) -> Result<Reply, ApiEr
 
 /// Creates the upstream and its rules in one step, so that it never serves an image before the rules apply.
 async fn create(call: SettingsCall, fields: UpstreamSpec) -> Result<Reply, ApiError> {
-    let (upstream, configuration) = create_upstream(&call, fields).await?;
+    let (upstream, configuration) = create_upstream(&call, fields.with_default_host_only()).await?;
     reply(&call, &configuration, &upstream)
 }
 
 async fn create_unlinked(call: SettingsCall, fields: UnlinkedUpstreamFields) -> Result<Reply, ApiError> {
     let group = find_group(&call.configuration().await?, &fields.group_id)?.id;
     call.authorise(group)?;
-    let settings = new_settings(&call, fields.settings).await?;
-    let (outcome, configuration) = call.change(Command::CreateUnlinkedUpstream { group, settings }).await?;
-    let Outcome::UnlinkedUpstreamCreated(id) = outcome else { return Err(ApiError::unexpected(&outcome)) };
-    reply(&call, &configuration, &call.upstream(&configuration, id.0)?)
+    let settings = new_settings(&call, fields.settings.with_default_host_only()).await?;
+    let (id, configuration) = call.save(Command::CreateUnlinkedUpstream { group, settings }).await?;
+    reply(&call, &configuration, &call.upstream(&configuration, id)?)
 }

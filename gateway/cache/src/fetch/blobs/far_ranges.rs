@@ -18,7 +18,6 @@ use tokio::sync::Semaphore;
 
 use crate::fetch::blob_bytes::BlobSource;
 use crate::fetch::in_flight::Download;
-use crate::fetch::manifests::entry_of;
 use crate::fetch::spool::UnreadBytes;
 use crate::metadata_cache::MetadataCache;
 
@@ -63,15 +62,12 @@ impl FarRanges {
         let size = source.size?;
         let view = permit.registry().upstream(source.upstream)?;
         let digest = download.digest();
+        let blob = permit.entry(source.upstream, Reference::Digest(digest));
         // Ranges are served unverified, so none is fetched if a download of this blob has just failed. After a failed
         // digest check, the client has all but the last bytes of a damaged blob, and retries with a range for them.
         // Serving that range would complete the damaged blob. If the retry reaches another gateway, only the client's
         // own digest check finds the damage.
-        let has_failed = self
-            .metadata
-            .failures
-            .download_failed_at(&entry_of(view, permit.repository(), Reference::Digest(digest)))
-            .is_some();
+        let has_failed = self.metadata.failures.download_failed_at(&blob).is_some();
         if has_failed
             || download.add_passed_through(length.max(REQUEST_BYTES)) > SMALL_BYTES.max(size / PART_OF_THE_BLOB)
         {

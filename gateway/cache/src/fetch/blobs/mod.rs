@@ -80,7 +80,7 @@ impl Blobs {
             return Ok(source);
         }
         // If the metadata store is unavailable, a stored copy cannot be located, but the blob can still be downloaded.
-        let mut looked_up = metadata.look_up(permit.registry(), repository, digest).await.unwrap_or_else(|error| {
+        let mut looked_up = metadata.look_up(permit, digest).await.unwrap_or_else(|error| {
             warn!(%error, %digest, "the metadata cannot tell whether a blob is stored: it is downloaded");
             DigestLookup::default()
         });
@@ -173,7 +173,7 @@ impl Blobs {
             let JoinedDownload { download, reader, is_first } = joined;
             // A download that is buffered only in memory may have discarded its first bytes by now. This client then
             // cannot join it, and the loop tries again.
-            let Some(reader) = reader.or_else(|| download.spool().attach()) else { continue };
+            let Some(reader) = reader.or_else(|| download.spool.attach()) else { continue };
             match BlobSource::of_download(
                 &self.objects,
                 target,
@@ -186,7 +186,7 @@ impl Blobs {
                 // The joined download was started for another repository. Its miss or failure does not apply to this
                 // repository, so the loop starts a new download.
                 Ok(UpstreamAnswer::NotHere(_)) | Err(_)
-                    if !download.target().is_of(view.upstream.id, &target.repository) =>
+                    if !download.target.is_of(view.upstream.id, &target.repository) =>
                 {
                     self.downloads.remove(&download);
                 }
@@ -197,7 +197,7 @@ impl Blobs {
                 // tries again with a new download if the failure may not apply to this request. That is so for a
                 // prefetch, whose failure may be outdated, and for a proxy loop error, which depends on the other
                 // request's headers.
-                Err(error) if !is_first && (download.priority().began_as_prefetch() || error.is_loop()) => {
+                Err(error) if !is_first && (download.priority.began_as_prefetch() || error.is_loop()) => {
                     self.downloads.remove(&download)
                 }
                 answer => return answer,
@@ -209,14 +209,13 @@ impl Blobs {
     /// The size that a GET of the blob would report. It comes from the cache, from a probe of the upstream, or else
     /// from a shared download.
     pub async fn size(&self, permit: &Permit, digest: &Digest) -> Result<(Option<u64>, CacheStatus), FetchError> {
-        let registry = permit.registry();
         let repository = permit.repository();
-        for view in &registry.upstreams {
+        for view in &permit.registry().upstreams {
             if let Some(content) = self.metadata.cached(view, repository, digest).filter(is_blob) {
                 return Ok((Some(content.access.size), CacheStatus::Hit));
             }
         }
-        let looked_up = &self.metadata.look_up(registry, repository, digest).await.unwrap_or_default();
+        let looked_up = &self.metadata.look_up(permit, digest).await.unwrap_or_default();
         let candidates = self.candidates(permit, digest, looked_up);
         if let Some((_, content)) = candidates.stored() {
             return Ok((Some(content.access.size), CacheStatus::Hit));

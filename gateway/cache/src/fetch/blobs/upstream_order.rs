@@ -12,7 +12,6 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
 
 use crate::fetch::blob_target::BlobTarget;
-use crate::fetch::manifests::entry_of;
 use crate::fetch::other_regions::Regions;
 use crate::metadata_cache::{AccessibleContent, DigestLookup, MetadataCache};
 
@@ -37,10 +36,10 @@ impl<'a> BlobCandidates<'a> {
     /// client's retry goes to another upstream.
     pub(super) fn in_order(&self) -> Vec<Arc<UpstreamView>> {
         let Self { metadata, permit, digest, looked_up, .. } = *self;
-        let mut views = metadata.likely_first(permit.registry(), permit.repository(), digest, looked_up);
+        let mut views = metadata.likely_first(permit, digest, looked_up);
         views.retain(|view| !self.is_manifest(view));
         let failed_at = |view: &UpstreamView| {
-            metadata.failures.download_failed_at(&entry_of(view, permit.repository(), Reference::Digest(*digest)))
+            metadata.failures.download_failed_at(&permit.entry(view.upstream.id, Reference::Digest(*digest)))
         };
         views.sort_by_cached_key(|view| (!self.has_copy(view), failed_at(view)));
         views

@@ -50,7 +50,7 @@ impl LeaseAcquirer {
     /// Requests the lease (the exclusive right to download the blob) until the response decides the download's next
     /// state. `has_bytes` is set if a part of the blob has already arrived.
     pub(super) async fn acquire(&self, download: &Download, lost: Option<LostHolder>, has_bytes: bool) -> State {
-        let target = download.target();
+        let target = &download.target;
         let until = Instant::now() + self.access.answer_timeout;
         while !self.session.is_unavailable() {
             let key = lease_key(&self.session, download);
@@ -86,7 +86,7 @@ impl LeaseAcquirer {
     /// and short to justify a second way of choosing that gateway.
     fn without_metadata(&self, download: &Download) -> State {
         // No client waits for a prefetch, so it is not worth a download that other gateways may repeat.
-        if download.priority().is_prefetch() {
+        if download.priority.is_prefetch() {
             return end(download, DownloadState::Failed(FetchError::Abandoned));
         }
         // Notes the metadata revision at which the download began, so that a later purge of the cache also discards its
@@ -122,7 +122,7 @@ impl LeaseAcquirer {
         // Another gateway is downloading the blob and will store it, so a prefetch has nothing left to do. A client's
         // request fails only if the blob cannot be streamed from that gateway (it has no listener for peers) and the
         // deadline `until` has passed.
-        if download.priority().is_prefetch() || (has_no_listener && Instant::now() >= until) {
+        if download.priority.is_prefetch() || (has_no_listener && Instant::now() >= until) {
             return Some(end(download, DownloadState::Failed(FetchError::Elsewhere)));
         }
         let key = lease_key(&self.session, download);
@@ -162,7 +162,7 @@ impl LeaseAcquirer {
     /// download it. In that case no download is needed: a HEAD request confirms that this repository has the blob too.
     /// The read is linearizable, because a stale read could miss a download that has just finished.
     async fn stored_meanwhile(&self, download: &Download) -> UpstreamAnswer<Option<AccessibleContent>> {
-        let target = download.target();
+        let target = &download.target;
         let views = std::slice::from_ref(&target.view);
         let read = self.metadata.look_up_among(views, &target.repository, &target.digest, Consistency::Linearizable);
         let Ok(looked_up) = read.await else { return UpstreamAnswer::Here(None) };

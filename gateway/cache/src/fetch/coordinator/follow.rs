@@ -86,7 +86,7 @@ impl Follower {
         }
         let lost = LostHolder { token: holder.token, at: lost_at.unwrap_or_else(Instant::now) };
         changes.yield_to_others().await;
-        State::HolderLost(lost)
+        State::AcquireLease(Some(lost))
     }
 
     /// Processes the messages from the gateway that is downloading the blob. When that gateway begins to send the blob,
@@ -99,7 +99,7 @@ impl Follower {
         changes: &LeaderChanges,
         writer: &mut VerifyingWriter<'_>,
     ) -> Result<State, FollowError> {
-        let target = download.target();
+        let target = &download.target;
         // The upstream and repository for which the other gateway is downloading the blob.
         let mut downloads_for = None;
         while let Some(event) = self.next_event(&mut events, writer).await? {
@@ -217,7 +217,7 @@ impl Follower {
         (upstream, repository): &UpstreamRepository,
     ) {
         let Some(location) = location else { return download.set_storage_result(StorageResult::NotStored) };
-        let target = download.target();
+        let target = &download.target;
         if target.is_of(*upstream, repository) {
             let access = ContentAccess {
                 size: location.size,
@@ -229,7 +229,7 @@ impl Follower {
             };
             self.access.stored(download, AccessibleContent { access, location: Some(location) }).await;
         } else {
-            download.spool().keep(self.access.objects.hold(location.key));
+            download.spool.keep(self.access.objects.hold(location.key));
             download.set_storage_result(StorageResult::Stored(location));
             let reader = AdmittedReader { target: target.clone(), began: download.began().unwrap_or_default() };
             self.access.record(&reader).await;

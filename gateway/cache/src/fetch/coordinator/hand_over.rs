@@ -84,7 +84,7 @@ impl Interruption {
         offset: u64,
     ) -> State {
         let digest = download.digest();
-        let upstream = &download.target().view.label;
+        let upstream = &download.target.view.label;
         match self {
             Self::NotHere(not_here) => download.enter(DownloadState::NotHere(not_here)),
             Self::Failed(failure) => download.fail(failure),
@@ -97,7 +97,7 @@ impl Interruption {
             }
             Self::LeaseLost => {
                 info!(%digest, offset, "the lease of a download was lost: looking for the gateway that holds it");
-                return State::AcquireLease;
+                return State::AcquireLease(None);
             }
         }
         State::Ended
@@ -112,7 +112,7 @@ async fn hand_over(download: &Download, coordination: Coordination) -> State {
     // one of them can acquire it.
     let released = if let Coordination::Leased(lease) = coordination { Some(lease.release()) } else { None };
     download.set_followable(Followable::No);
-    if !download.spool().is_read() {
+    if !download.spool.is_read() {
         download.enter(DownloadState::Failed(FetchError::Abandoned));
         return State::Ended;
     }
@@ -120,5 +120,5 @@ async fn hand_over(download: &Download, coordination: Coordination) -> State {
         released.await;
     }
     tokio::time::sleep(HAND_OVER_PAUSE).await;
-    State::AcquireLease
+    State::AcquireLease(None)
 }

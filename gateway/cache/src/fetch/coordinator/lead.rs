@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::acquire_lease::lease_key;
-use super::copy_from_other_region::RegionCopies;
+use super::copy_from_other_region::open_copy;
 use super::hand_over::{Interruption, LeaderChanges};
 use super::stalled_download::stalled;
 use super::state::{Coordination, State};
@@ -100,11 +100,11 @@ impl Leader {
     ) -> State {
         // Reserve room in the store.
         let reservation = self.objects.reserve(
-            download.target().requester.group,
-            download.target().size,
+            download.target.requester.group,
+            download.target.size,
             download.replaces().map_or(StoreAs::New, |_| StoreAs::Replacement),
         );
-        if reservation.is_none() && download.priority().is_prefetch() {
+        if reservation.is_none() && download.priority.is_prefetch() {
             return State::failed(download, FetchError::Spool(SpoolError::Unread));
         }
         if reservation.is_none() && !self.objects.has_other_owner() {
@@ -127,7 +127,7 @@ impl Leader {
                 if matches!(&interruption, Interruption::Failed(failure) if failure.is_damage())
                     && download.copied().is_none()
                 {
-                    self.client.count_damage(&download.target().view, &download.target().requester);
+                    self.client.count_damage(&download.target.view, &download.target.requester);
                 }
                 drop(unrecorded);
                 return interruption.next_state(download, coordination, changes, writer.received_bytes()).await;
@@ -174,7 +174,7 @@ impl Leader {
         // If the blob is written directly to a temporary file of the object store, no separate upload is needed.
         let upload = self.upload(download, destination.object().filter(|_| !writer.has_temp_file()));
         let stop_upload = CancellationToken::new();
-        let growing = destination.reservation.as_mut().filter(|_| writer.size().or(download.target().size).is_none());
+        let growing = destination.reservation.as_mut().filter(|_| writer.size().or(download.target.size).is_none());
         let receive = async {
             tokio::select! {
                 received = self.receive(turn, body, writer, &mut budget, &stop_upload) => received,
@@ -225,16 +225,17 @@ impl Leader {
         budget: &mut RetryBudget,
     ) -> Result<UpstreamAnswer<BlobBody>, FetchError> {
         let upstream = self.upstream(download);
+        let copy_from = |offset| open_copy(&self.regions, &self.metadata, self.ranges.as_ref(), download, offset);
         if writer.is_open() {
             destination.resize(writer.size());
             let offset = writer.received_bytes();
             info!(digest = %download.digest(), offset, "taking over a download");
-            return match self.copies().open(download, offset).await {
+            return match copy_from(offset).await {
                 Some(body) => Ok(UpstreamAnswer::Here(body)),
                 None => upstream.take_over(offset, writer.size(), budget).await.map(UpstreamAnswer::Here),
             };
         }
-        let body = match self.copies().open(download, 0).await {
+        let body = match copy_from(0).await {
             Some(body) => body,
             None => match upstream.open().await? {
                 UpstreamAnswer::Here(body) => body,
@@ -248,10 +249,6 @@ impl Leader {
         let temp_file = self.create_temp_file(download, destination.object().as_ref(), body.size).await;
         writer.open(body.size, temp_file.map_err(|_| FetchError::Spool(SpoolError::Unread))?);
         Ok(UpstreamAnswer::Here(body))
-    }
-
-    fn copies(&self) -> RegionCopies<'_> {
-        RegionCopies { regions: &self.regions, metadata: &self.metadata, ranges: self.ranges.as_ref() }
     }
 
     fn upstream<'a>(&'a self, download: &'a Download) -> UpstreamDownload<'a> {
@@ -290,7 +287,7 @@ impl Leader {
         let object = object.filter(|_| size.is_none_or(|size| size > limits::SPOOL_MEMORY_PER_DOWNLOAD));
         let Some(object) = object else { return Ok(None) };
         match self.store.create_temp_file(object).await {
-            Err(error) if download.priority().is_prefetch() => Err(error),
+            Err(error) if download.priority.is_prefetch() => Err(error),
             Err(error) => {
                 warn!(%object, %error, "the store has no file for a download: it is written to the spool folder");
                 trace::step(|| steps::not_stored(&error));
@@ -311,22 +308,22 @@ impl Leader {
 
     async fn upload(&self, download: &Download, object: Option<ObjectKey>) -> bool {
         let Some(object) = object else { return false };
-        let Some(reader) = download.spool().attach() else { return false };
+        let Some(reader) = download.spool.attach() else { return false };
         reader.set_upload();
-        let size = download.size().or(download.target().size);
+        let size = download.size().or(download.target.size);
         let bytes = download.stream(reader, 0..u64::MAX, ReadLimit::Parts(size));
         let body = bytes.map(|item| item.map_err(FetchError::into_body_error)).boxed();
         self.recorder.upload(&object, PutBody::verified(body).with_size(size)).await
     }
 
     async fn record(&self, download: &Download, coordination: Coordination, object: ObjectKey, size: u64) {
-        let target = download.target();
+        let target = &download.target;
         let copied = download.copied();
         let content = FetchedContent {
             media_type: copied.map_or_else(MediaType::octet_stream, |access| access.media_type.clone()),
             unreadable: download.replaces(),
             copied: copied.is_some(),
-            is_prefetched: download.priority().is_prefetch(),
+            is_prefetched: download.priority.is_prefetch(),
             ..self.recorder.fetched(object, size, target.requester.group)
         };
         let began = download.began().unwrap_or_default();
@@ -356,7 +353,7 @@ async fn reserve_received(
         download.until_received(|bytes| !reservation.resize(bytes)).await;
         info!(digest = %download.digest(), "the store has no room for a download of unknown size: it is served and not stored");
         upload.cancel();
-        download.spool().unback();
+        download.spool.unback();
     }
     std::future::pending().await
 }

@@ -61,23 +61,19 @@ impl Coordinator {
 
     /// Runs a download from `state` to its end.
     pub(super) async fn run(&self, download: &Download, mut state: State) {
-        let source = &download.target().view.source;
-        let mut slot = Some(self.limits.lead(download.requesters(), source).await);
+        let source = &download.target.view.source;
+        let mut slot = Some(self.limits.lead(&download.requesters, source).await);
         let mut writer = VerifyingWriter::new(download, self.leader.disk.as_ref(), self.leader.timeouts.standstill);
         let mut changes = LeaderChanges::default();
         loop {
             state = match state {
-                State::AcquireLease => {
+                State::AcquireLease(lost) => {
                     download.set_followable(Followable::Undecided);
-                    self.acquirer.acquire(download, None, writer.is_open()).await
-                }
-                State::HolderLost(lost) => {
-                    download.set_followable(Followable::Undecided);
-                    self.acquirer.acquire(download, Some(lost), writer.is_open()).await
+                    self.acquirer.acquire(download, lost, writer.is_open()).await
                 }
                 State::Lead(coordination) => {
                     if slot.is_none() {
-                        slot = Some(self.limits.lead(download.requesters(), source).await);
+                        slot = Some(self.limits.lead(&download.requesters, source).await);
                     }
                     download.set_followable(coordination.lease().map_or(Followable::No, |_| Followable::Yes));
                     self.leader.lead(download, coordination, &mut changes, &mut writer).await
@@ -87,7 +83,7 @@ impl Coordinator {
                     // upstream downloads. Otherwise two gateways could deadlock: each could fill its slots with
                     // downloads that wait for the other.
                     drop(slot.take());
-                    let _following = self.limits.follow(download.requesters(), source).await;
+                    let _following = self.limits.follow(&download.requesters, source).await;
                     // While this gateway streams the blob from another gateway, no gateway may stream it from here.
                     // Otherwise two gateways could wait for each other.
                     download.set_followable(Followable::No);

@@ -39,7 +39,7 @@ pub(super) async fn read_from_store(
                 // second time, the object store is assumed to be failing, and the blob is downloaded without being
                 // stored.
                 return match download.set_replaces(location.key.token) {
-                    None => State::AcquireLease,
+                    None => State::AcquireLease(None),
                     Some(_) => State::Lead(Coordination::Uncoordinated),
                 };
             }

@@ -26,8 +26,8 @@ pub(super) async fn stalled(download: &Download, client: &UpstreamClient, limit:
         // A pause does not count as a stall if another gateway would have to wait too. The download may be waiting for
         // slow clients because it cannot buffer on disk, or for a rate limit to end, or for the upstream to prepare the
         // blob.
-        let is_waiting = download.spool().is_unbacked()
-            || client.is_rate_limited(&download.target().view)
+        let is_waiting = download.spool.is_unbacked()
+            || client.is_rate_limited(&download.target.view)
             || download.is_being_prepared.load(Ordering::Relaxed);
         checks = if last.replace(progress) == Some(progress) && !is_waiting { checks + 1 } else { 0 };
         if checks >= STALL_CHECKS && changes.allows_another(progress.0) {

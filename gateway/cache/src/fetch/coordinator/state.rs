@@ -14,7 +14,8 @@ use crate::metadata_cache::AccessibleContent;
 /// next.
 pub(crate) enum State {
     /// Asks the metadata store for the lease: the exclusive right to download the blob for the region.
-    AcquireLease,
+    /// After streaming from its holder has failed, this gateway waits a limited time if that holder keeps it.
+    AcquireLease(Option<LostHolder>),
     /// Downloads from the upstream.
     Lead(Coordination),
     /// Streams the blob from the other gateway that is downloading it.
@@ -24,9 +25,6 @@ pub(crate) enum State {
         /// has failed.
         lost_at: Option<Instant>,
     },
-    /// Streaming from the gateway that holds the download lease has failed. This gateway requests the lease again, and
-    /// waits a limited time if the other gateway keeps it.
-    HolderLost(LostHolder),
     /// Another gateway has stored the blob meanwhile. Reads the rest from the object store.
     ReadFromStore(Box<AccessibleContent>),
     /// The download has its result, and its readers have been notified.

@@ -11,7 +11,7 @@
 //! A download runs in its own task, so a client that disconnects cancels nothing. Each client reads it on its own:
 //!
 //! ```text
-//! let reader = download.spool().attach()?;  // first, so that the spool keeps the beginning
+//! let reader = download.spool.attach()?;    // first, so that the spool keeps the beginning
 //! download.answered().await;                // the upstream has the blob, does not have it, or fails
 //! let bytes = download.stream(reader, 0..size, ReadLimit::Released(promised_size));
 //! ```
@@ -77,16 +77,15 @@ impl Drop for FollowerGuard {
     }
 }
 
-#[derive(Debug)]
 pub(super) struct Download {
     /// The request that started the download.
-    target: BlobTarget,
+    pub(super) target: BlobTarget,
     pub(super) source: SourceId,
     /// The value of the in-memory cache's invalidation counter when the blob was requested. It is used to detect that
     /// the cache was cleared during the download. The result is then not added to that cache.
-    generation: CacheGeneration,
-    priority: DownloadPriority,
-    spool: Arc<Spool>,
+    pub(super) generation: CacheGeneration,
+    pub(super) priority: DownloadPriority,
+    pub(super) spool: Arc<Spool>,
     progress: watch::Sender<DownloadProgress>,
     followable: watch::Sender<Followable>,
     storage_result: watch::Sender<StorageResult>,
@@ -101,7 +100,7 @@ pub(super) struct Download {
     /// sends the rest.
     copied: OnceLock<ContentAccess>,
     /// The clients that requested the blob.
-    requesters: Requesters,
+    pub(super) requesters: Requesters,
     /// Number of other gateways that read this download.
     followers: watch::Sender<usize>,
     /// Bytes sent to other gateways that read this download.
@@ -150,29 +149,8 @@ impl Download {
         }
     }
 
-    pub(super) fn target(&self) -> &BlobTarget {
-        &self.target
-    }
-
     pub(super) fn digest(&self) -> Digest {
         self.target.digest
-    }
-
-    pub(super) fn generation(&self) -> CacheGeneration {
-        self.generation
-    }
-
-    pub(super) fn priority(&self) -> &DownloadPriority {
-        &self.priority
-    }
-
-    pub(super) fn spool(&self) -> &Arc<Spool> {
-        &self.spool
-    }
-
-    /// The clients that requested the blob.
-    pub(super) fn requesters(&self) -> &Requesters {
-        &self.requesters
     }
 
     /// The `Cache-Status` of a request that reads this download. `is_first` is true if that request started the

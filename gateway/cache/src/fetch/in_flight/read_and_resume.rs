@@ -34,27 +34,13 @@ pub(crate) struct UpstreamDownload<'a> {
     pub(crate) download: &'a Download,
 }
 
-/// Why a download could not be resumed.
-enum ResumeError {
-    /// Another attempt may succeed.
-    Fault(UpstreamFault),
-    /// Further attempts are useless.
-    Failed(FetchError),
-}
-
-enum BodyEnd {
-    /// The body is complete.
-    End,
-    Broke(UpstreamFault),
-}
-
 impl UpstreamDownload<'_> {
     fn upstream_failed(&self, fault: UpstreamFault) -> FetchError {
-        upstream_fault(&self.download.target().view, fault)
+        upstream_fault(&self.download.target.view, fault)
     }
 
     fn deadline(&self) -> Deadline {
-        Deadline::of(self.download.requesters(), self.timeouts.answer)
+        Deadline::of(&self.download.requesters, self.timeouts.answer)
     }
 
     /// Requests the whole blob.
@@ -73,7 +59,7 @@ impl UpstreamDownload<'_> {
         {
             return Err(FetchError::TooLarge(limits::BLOB_MAX_BYTES));
         }
-        if let (UpstreamAnswer::Here(body), Some(before)) = (&answer, self.download.priority().required_size())
+        if let (UpstreamAnswer::Here(body), Some(before)) = (&answer, self.download.priority.required_size())
             && let Some(now) = body.size.filter(|now| *now != before)
         {
             return Err(FetchError::SizeChanged { before, now });
@@ -82,7 +68,7 @@ impl UpstreamDownload<'_> {
     }
 
     async fn request(&self, offset: u64, deadline: &Deadline) -> Result<UpstreamAnswer<BlobBody>, UpstreamFault> {
-        let BlobTarget { view, repository, digest, .. } = self.download.target();
+        let BlobTarget { view, repository, digest, .. } = &self.download.target;
         let keeps_waiting = &|| {
             self.download.is_being_prepared.store(true, Ordering::Relaxed);
             self.download.is_awaited()
@@ -96,11 +82,11 @@ impl UpstreamDownload<'_> {
     /// Lets the rest of a body arrive in parallel range requests, if the upstream is faster that way.
     fn split(&self, mut body: BlobBody) -> BlobBody {
         if let (Some(ranges), Some(at), Some(size)) = (self.ranges, body.ranges_at.take(), body.size) {
-            let spool = Arc::clone(self.download.spool());
+            let spool = Arc::clone(&self.download.spool);
             let source = BlobRanges {
                 client: Arc::clone(self.client),
-                view: Arc::clone(&self.download.target().view),
-                requesters: self.download.requesters().clone(),
+                view: Arc::clone(&self.download.target.view),
+                requesters: self.download.requesters.clone(),
                 readers: Box::new(move || spool.readers_without_uploads()),
                 passed_clusters: passed_clusters(),
                 timeout: self.timeouts.answer,
@@ -120,10 +106,9 @@ impl UpstreamDownload<'_> {
         size: Option<u64>,
         budget: &mut RetryBudget,
     ) -> Result<BlobBody, FetchError> {
-        match self.continued(offset, offset, size, budget).await {
+        match self.continued(offset, offset, size, budget).await? {
             Ok(body) => Ok(body),
-            Err(ResumeError::Failed(failure)) => Err(failure),
-            Err(ResumeError::Fault(fault)) => self.resume(fault, offset, size, budget).await,
+            Err(fault) => self.resume(fault, offset, size, budget).await,
         }
     }
 
@@ -136,25 +121,25 @@ impl UpstreamDownload<'_> {
         budget: &mut RetryBudget,
     ) -> Result<(), FetchError> {
         let began = (body.is_from_upstream && body.offset == 0).then(tokio::time::Instant::now);
-        loop {
-            match self.read(writer, body).await? {
-                BodyEnd::End => break,
-                BodyEnd::Broke(fault) => {
-                    trace::step(|| fault.step(&self.download.target().view.upstream.settings.name));
-                    writer.publish();
-                    body = self.resume(fault, writer.received_bytes(), writer.size(), budget).await?;
-                }
-            }
+        while let Some(fault) = self.read(writer, body).await? {
+            trace::step(|| fault.step(&self.download.target.view.upstream.settings.name));
+            writer.publish();
+            body = self.resume(fault, writer.received_bytes(), writer.size(), budget).await?;
         }
         if let Some(began) = began {
-            self.client.metrics().downloaded(self.download.target().view.upstream.id, began.elapsed());
+            self.client.metrics().downloaded(self.download.target.view.upstream.id, began.elapsed());
         }
         Ok(())
     }
 
-    async fn read(&self, writer: &mut VerifyingWriter<'_>, mut body: BlobBody) -> Result<BodyEnd, FetchError> {
+    /// Writes `body` to `writer`. Returns the fault if the body breaks off, and `None` if it is complete.
+    async fn read(
+        &self,
+        writer: &mut VerifyingWriter<'_>,
+        mut body: BlobBody,
+    ) -> Result<Option<UpstreamFault>, FetchError> {
         let size = writer.size();
-        let stated = self.download.target().size;
+        let stated = self.download.target.size;
         // Number of bytes at the start of `body` that were already received. An upstream that ignores `Range` sends
         // them again.
         let mut skip = writer.received_bytes().saturating_sub(body.offset);
@@ -170,12 +155,12 @@ impl UpstreamDownload<'_> {
             let mut piece = match next {
                 Some(Ok(piece)) => piece,
                 // The error is ignored, because all expected bytes have already arrived.
-                Some(Err(_)) if stated == Some(writer.received_bytes()) => return Ok(BodyEnd::End),
-                Some(Err(error)) => return Ok(BodyEnd::Broke(transport_fault(error))),
+                Some(Err(_)) if stated == Some(writer.received_bytes()) => return Ok(None),
+                Some(Err(error)) => return Ok(Some(transport_fault(error))),
                 None => break,
             };
             if body.is_from_upstream {
-                self.client.metrics().received(self.download.target().view.upstream.id, piece.len() as u64);
+                self.client.metrics().received(self.download.target.view.upstream.id, piece.len() as u64);
             }
             let repeated = skip.min(piece.len() as u64);
             skip -= repeated;
@@ -189,11 +174,8 @@ impl UpstreamDownload<'_> {
             }
             writer.write(piece).await?;
         }
-        if size.is_none_or(|size| writer.received_bytes() == size) {
-            Ok(BodyEnd::End)
-        } else {
-            Ok(BodyEnd::Broke(UpstreamFault::Connection("the body ended before its length".to_owned())))
-        }
+        let is_short = size.is_some_and(|size| writer.received_bytes() != size);
+        Ok(is_short.then(|| UpstreamFault::Connection("the body ended before its length".to_owned())))
     }
 
     /// Requests the rest of the body after a pause. Each request gets a fresh token and a fresh redirect.
@@ -213,24 +195,24 @@ impl UpstreamDownload<'_> {
             tracing::info!(digest = %self.download.digest(), offset, cause, ?pause, "a download broke off and is resumed");
             tokio::time::sleep(pause).await;
             let from = if refusals < RANGE_REFUSALS_MAX { offset } else { 0 };
-            match self.continued(from, offset, size, budget).await {
+            match self.continued(from, offset, size, budget).await? {
                 Ok(body) => return Ok(body),
-                Err(ResumeError::Failed(failure)) => return Err(failure),
-                Err(ResumeError::Fault(again)) => fault = again,
+                Err(again) => fault = again,
             }
             refusals = if from == offset { refusals + u32::from(may_refuse_range(&fault)) } else { 0 };
         }
     }
 
     /// Makes one attempt to resume the download, by requesting the blob from byte `from` on. `offset` is the number of
-    /// bytes that have already arrived.
+    /// bytes that have already arrived. After the inner error, another attempt may succeed. After the outer one,
+    /// further attempts are useless.
     async fn continued(
         &self,
         from: u64,
         offset: u64,
         size: Option<u64>,
         budget: &mut RetryBudget,
-    ) -> Result<BlobBody, ResumeError> {
+    ) -> Result<Result<BlobBody, UpstreamFault>, FetchError> {
         match self.request(from, &self.deadline()).await {
             Ok(UpstreamAnswer::Here(body)) => {
                 if body.offset < offset {
@@ -239,16 +221,16 @@ impl UpstreamDownload<'_> {
                 if let (Some(before), Some(now)) = (size, body.size)
                     && before != now
                 {
-                    return Err(ResumeError::Failed(FetchError::SizeChanged { before, now }));
+                    return Err(FetchError::SizeChanged { before, now });
                 }
-                Ok(body)
+                Ok(Ok(body))
             }
             Ok(UpstreamAnswer::NotHere(not_here)) => {
                 let fault =
                     UpstreamFault::BadAnswer(format!("began to send the blob and now says {}", not_here.reason()));
-                Err(ResumeError::Failed(self.upstream_failed(fault)))
+                Err(self.upstream_failed(fault))
             }
-            Err(fault) => Err(ResumeError::Fault(fault)),
+            Err(fault) => Ok(Err(fault)),
         }
     }
 }

@@ -189,26 +189,26 @@ impl<'a> VerifyingWriter<'a> {
     /// Appends `piece` to the blob. Cancel safe: either all of `piece` is written or none of it. Waits if hashing is
     /// two batches behind. If no file can be written, it also waits for the slowest reader.
     pub(crate) async fn write(&mut self, piece: Bytes) -> Result<(), FetchError> {
-        if self.download.spool().is_unbacked() {
+        if self.download.spool.is_unbacked() {
             // The download cannot buffer on disk, so it keeps only the latest bytes in memory. Wake the readers even if
             // no bytes are new. The upload to the object store may be waiting for a whole multipart part, and must
             // learn that so many bytes can no longer be buffered.
             self.published = self.received_bytes;
             self.download.publish(self.received_bytes, self.size);
-            if self.download.priority().is_prefetch() {
+            if self.download.priority.is_prefetch() {
                 // A prefetch has no reader, so it is useless to continue when its bytes cannot be written to a file.
                 return Err(FetchError::Spool(SpoolError::Unread));
             }
-            self.download.spool().room(self.standstill).await.map_err(FetchError::Spool)?;
+            self.download.spool.room(self.standstill).await.map_err(FetchError::Spool)?;
         }
         self.received_bytes += piece.len() as u64;
         self.batch_bytes += piece.len();
         self.batch.push(piece.clone());
-        self.download.spool().push(piece);
+        self.download.spool.push(piece);
         if self.received_bytes - self.published >= PUBLISH_BYTES {
             self.publish();
         }
-        let full = if self.download.spool().is_roomy() { BATCH_BYTES } else { SMALL_BATCH_BYTES };
+        let full = if self.download.spool.is_roomy() { BATCH_BYTES } else { SMALL_BATCH_BYTES };
         if self.batch_bytes >= full {
             self.submit_batch().await?;
         }
@@ -226,7 +226,7 @@ impl<'a> VerifyingWriter<'a> {
     /// Hashes the remaining bytes and verifies the digest.
     pub(crate) async fn finish(&mut self) -> Result<(), FetchError> {
         self.publish();
-        if self.batch_bytes > SMALL_BATCH_BYTES || self.download.spool().unwritten().is_some() {
+        if self.batch_bytes > SMALL_BATCH_BYTES || self.download.spool.unwritten().is_some() {
             self.submit_batch().await?;
         }
         let mut worker = self.ready().await?;
@@ -237,7 +237,7 @@ impl<'a> VerifyingWriter<'a> {
             SpoolTarget::Unnamed(Some(unnamed)) if written == self.received_bytes => {
                 Some(LocalCopy::File(Arc::clone(&unnamed.file), tags))
             }
-            _ => self.download.spool().in_memory().map(LocalCopy::Memory),
+            _ => self.download.spool.in_memory().map(LocalCopy::Memory),
         });
         let temp_file = match target {
             // The temporary file is used only if it holds the whole blob. It is still empty if the blob fitted in
@@ -250,7 +250,7 @@ impl<'a> VerifyingWriter<'a> {
         self.verified = Some(VerifiedContent {
             size: self.received_bytes,
             temp_file,
-            is_whole: !self.download.spool().is_unbacked(),
+            is_whole: !self.download.spool.is_unbacked(),
         });
         Ok(())
     }
@@ -258,10 +258,10 @@ impl<'a> VerifyingWriter<'a> {
     /// Hands the blob to the local disk cache. Does nothing unless the blob was verified and written to the object
     /// store.
     pub(crate) fn keep_on_disk(self) {
-        let (Some(disk), Some(copy), Some(object)) = (self.disk, self.copy, self.download.spool().kept_object()) else {
+        let (Some(disk), Some(copy), Some(object)) = (self.disk, self.copy, self.download.spool.kept_object()) else {
             return;
         };
-        if !self.download.priority().is_prefetch() {
+        if !self.download.priority.is_prefetch() {
             disk.note_use(&object);
         }
         match copy {
@@ -274,8 +274,8 @@ impl<'a> VerifyingWriter<'a> {
         let mut worker = self.ready().await?;
         self.batch_bytes = 0;
         let batch = std::mem::take(&mut self.batch);
-        let unwritten = self.download.spool().unwritten();
-        let spool = Arc::clone(self.download.spool());
+        let unwritten = self.download.spool.unwritten();
+        let spool = Arc::clone(&self.download.spool);
         let size = self.size.unwrap_or(self.received_bytes);
         self.job = Some(offload(move || {
             worker.hash(&batch);

@@ -96,7 +96,7 @@ impl Manifests {
         };
         match content {
             Some(content) => self.load(view, repository, digest, &content).await,
-            None => self.copy(permit.group(), view, repository, digest).await,
+            None => self.copy(permit, view, digest).await,
         }
     }
 
@@ -175,14 +175,9 @@ impl Manifests {
     /// Copies a manifest from another region, if this region does not store it and the metadata says that the
     /// repository may use it. The copy is stored in this region in the background. `None` if no other region has it, or
     /// it does not arrive in time.
-    pub async fn copy(
-        &self,
-        group: GroupId,
-        view: &Arc<UpstreamView>,
-        repository: &RepositoryName,
-        digest: &Digest,
-    ) -> Option<Manifest> {
+    pub async fn copy(&self, permit: &Permit, view: &Arc<UpstreamView>, digest: &Digest) -> Option<Manifest> {
         let metadata = &self.metadata;
+        let repository = permit.repository();
         if self.regions.is_empty() {
             return None;
         }
@@ -205,14 +200,14 @@ impl Manifests {
         let manifest = self.keep(*digest, &access, bytes.clone());
         // `Revision(0)` and `FencingToken(0)` are placeholders. `store_copy` replaces both with values from the lease
         // that it acquires.
-        let entry = entry_of(view, repository, Reference::Digest(*digest));
+        let entry = permit.entry(view.upstream.id, Reference::Digest(*digest));
         let target = RecordTarget { entry, upstream_epoch: view.upstream.epoch, began: Revision(0) };
         let content = FetchedContent {
             media_type: access.media_type,
             kind: access.kind,
             children,
             copied: true,
-            ..self.recorder.fetched(ObjectKey { digest: *digest, token: FencingToken(0) }, access.size, group)
+            ..self.recorder.fetched(ObjectKey { digest: *digest, token: FencingToken(0) }, access.size, permit.group())
         };
         self.recorder.store_copy((Arc::clone(view), generation), target, content, bytes);
         Some(manifest)
@@ -233,7 +228,7 @@ impl Manifests {
         if let Some(fault) = self.client.open_fault(view, Circuit::Manifests, &deadline.initiator()) {
             return Err(upstream_fault(view, fault));
         }
-        let entry = entry_of(view, permit.repository(), reference);
+        let entry = permit.entry(view.upstream.id, reference);
         let key = LeaseKey::Manifest(entry.clone());
         let mut lease = None;
         let mut stored = None;
@@ -280,7 +275,7 @@ impl Manifests {
             deadline,
             lease,
             stored,
-            is_probe: false,
+            purpose: Purpose::Pull,
         })
     }
 }
@@ -299,9 +294,9 @@ pub struct ManifestRequest<'a> {
     lease: Option<HeldLease>,
     /// Set if another gateway stored the requested manifest while this one waited. The upstream is then not asked.
     stored: Option<Manifest>,
-    /// Set if the gateway fetches the manifest on its own initiative, not for a client. A failure is then not counted
-    /// by the upstream's circuit breaker.
-    pub(crate) is_probe: bool,
+    /// [`Purpose::Probe`] if the gateway fetches the manifest on its own initiative, not for a client. A failure is
+    /// then not counted by the upstream's circuit breaker.
+    pub(crate) purpose: Purpose,
 }
 
 impl ManifestRequest<'_> {
@@ -335,8 +330,7 @@ impl ManifestRequest<'_> {
                     .await
             }
             None => {
-                let purpose = if self.is_probe { Purpose::Probe } else { Purpose::Pull };
-                manifest_requests::get(&manifests.client, view, repository, reference, purpose, deadline).await
+                manifest_requests::get(&manifests.client, view, repository, reference, self.purpose, deadline).await
             }
         };
         answer.map_err(|fault| upstream_fault(view, fault))
@@ -398,9 +392,4 @@ impl ManifestRequest<'_> {
         );
         Ok(UpstreamAnswer::Here(manifest))
     }
-}
-
-/// The cache entry of a reference at an upstream.
-pub(crate) fn entry_of(view: &UpstreamView, repository: &RepositoryName, reference: Reference) -> EntryRef {
-    EntryRef { upstream: view.upstream.id, repository: repository.clone(), reference }
 }

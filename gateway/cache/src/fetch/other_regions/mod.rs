@@ -80,16 +80,22 @@ struct CopyRanges {
     location: BlobLocation,
 }
 
-#[async_trait]
-impl RangeSource<CopyError> for CopyRanges {
-    async fn open(&self, range: Range<u64>) -> Result<ByteStream<CopyError>, CopyError> {
+impl CopyRanges {
+    async fn open_until(&self, range: Range<u64>, until: Instant) -> Result<ByteStream<CopyError>, CopyError> {
         let Self { regions, other, location } = self;
         let region = other.region.clone();
-        match tokio::time::timeout(REGION_SILENCE, other.store.get(&location.key, location.size, range)).await {
+        match tokio::time::timeout_at(until, other.store.get(&location.key, location.size, range)).await {
             Ok(Ok(bytes)) => Ok(Arc::clone(regions).watched(Arc::clone(other), *location, bytes)),
             Ok(Err(source)) => Err(CopyError::Store { region, source }),
             Err(_) => Err(CopyError::Silent(region)),
         }
+    }
+}
+
+#[async_trait]
+impl RangeSource<CopyError> for CopyRanges {
+    async fn open(&self, range: Range<u64>) -> Result<ByteStream<CopyError>, CopyError> {
+        self.open_until(range, Instant::now() + REGION_SILENCE).await
     }
 
     fn allows_parallel(&self) -> bool {
@@ -166,19 +172,14 @@ impl Regions {
             if offset > location.size {
                 continue;
             }
-            let asked = other.store.get(&location.key, location.size, offset..location.size);
-            let why = match tokio::time::timeout_at(until, asked).await {
-                Ok(Ok(bytes)) => {
+            let ranges = CopyRanges { regions: Arc::clone(self), other: Arc::clone(other), location: *location };
+            match ranges.open_until(offset..location.size, until).await {
+                Ok(bytes) => {
                     self.metrics.region_copies.add_with(label(region), "opened", 1);
-                    let bytes = Arc::clone(self).watched(Arc::clone(other), *location, bytes);
-                    let ranges =
-                        CopyRanges { regions: Arc::clone(self), other: Arc::clone(other), location: *location };
                     return Some(RegionCopy { location: *location, bytes, ranges });
                 }
-                Ok(Err(source)) => CopyError::Store { region: region.clone(), source },
-                Err(_) => CopyError::Silent(region.clone()),
-            };
-            self.missed(other, location, &why);
+                Err(why) => self.missed(other, location, &why),
+            }
         }
         None
     }

@@ -11,8 +11,8 @@ use roadstead_rpc::spans::{client_span, traced_request};
 use roadstead_rpc::{Dialer, ProcessRole};
 use tonic::Streaming;
 
+use super::event::FollowEvent;
 use super::wire;
-use crate::fetch::peer::event::FollowEvent;
 
 /// How long another gateway may take to accept a request to read its download. This can be short: the gateway is
 /// nearby, and accepts without waiting for its upstream.

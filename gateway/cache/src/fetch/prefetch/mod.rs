@@ -163,11 +163,7 @@ impl Prefetcher {
 
     /// Called when a manifest is served. Queues its blobs for prefetching, unless that was done before. Never waits.
     pub fn manifest_served(self: &Arc<Self>, permit: &Permit, upstream: UpstreamId, manifest: &Manifest, scope: Scope) {
-        let entry = EntryRef {
-            upstream,
-            repository: permit.repository().clone(),
-            reference: Reference::Digest(manifest.digest),
-        };
+        let entry = permit.entry(upstream, Reference::Digest(manifest.digest));
         if self
             .started
             .get(&entry)
@@ -247,7 +243,7 @@ impl Prefetcher {
         }
         // The prefetch is skipped if the metadata is unavailable. The blob could not be recorded there, and would have
         // to be downloaded again.
-        let Ok(looked_up) = metadata.look_up(permit.registry(), repository, &blob.digest).await else {
+        let Ok(looked_up) = metadata.look_up(permit, &blob.digest).await else {
             return Outcome::Failed("no_metadata");
         };
         if !looked_up.known.is_empty() {
@@ -297,12 +293,12 @@ impl Prefetcher {
 
     /// Waits until a prefetch download ends, or until a client requests the blob and so takes the download over.
     async fn await_download(&self, download: &Arc<Download>, speed_up: SpeedUp) -> Outcome {
-        let BlobTarget { view, repository, digest, .. } = download.target();
+        let BlobTarget { view, repository, digest, .. } = &download.target;
         // `unused` lets a metric count the prefetched blobs that clients go on to request. The blob is added before its
         // download ends, because a client may request it in the meantime.
         self.unused.insert(*digest, ());
         let _running = self.metrics.prefetches_running.begin();
-        let ended = || download.priority().ended_as_prefetch();
+        let ended = || download.priority.ended_as_prefetch();
         if speed_up.run(ended()).await.is_none() {
             self.pause(PrefetchPause::Upstream(view.upstream.id), limits::FAULT_TTL);
             self.blobs.downloads.abandon_prefetch(download);

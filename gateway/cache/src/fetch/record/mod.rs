@@ -6,6 +6,7 @@
 
 mod pending_record;
 mod retry_after_metadata_outage;
+mod running_records;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -34,6 +35,7 @@ use tracing::{debug, warn};
 use self::pending_record::PendingRecord;
 pub(super) use self::pending_record::RecordTarget;
 use self::retry_after_metadata_outage::PendingWriter;
+use self::running_records::RunningRecords;
 use crate::cluster::session::{HeldLease, LeaseResponse, Session};
 use crate::metadata_cache::{AccessibleContent, CacheGeneration, MetadataCache};
 use crate::metrics::CacheMetrics;
@@ -87,6 +89,8 @@ pub struct Recorder {
     refused: Mutex<VecDeque<UnstoredManifest>>,
     /// Limits the bytes of manifests that are being uploaded. One permit per byte.
     storing: Arc<Semaphore>,
+    /// The tags and manifests that have been answered, and are being written to the metadata.
+    pub running: RunningRecords,
 }
 
 /// Wraps the bytes of a manifest as an upload body. The body counts as verified, because the digest was computed when
@@ -108,7 +112,19 @@ impl Recorder {
         let pending = PendingWriter::new(Arc::clone(&metadata), Arc::clone(&session), Arc::clone(&clock));
         let refused = Mutex::default();
         let storing = Arc::new(Semaphore::new(STORING_BYTES_MAX));
-        Self { store, metadata, objects, session, clock, metrics, tasks, pending, refused, storing }
+        Self {
+            store,
+            metadata,
+            objects,
+            session,
+            clock,
+            metrics,
+            tasks,
+            pending,
+            refused,
+            storing,
+            running: RunningRecords::default(),
+        }
     }
 
     /// Describes a blob that this gateway has downloaded, for its record in the metadata. For manifests and copies from
@@ -241,8 +257,9 @@ impl Recorder {
         let storing = Arc::clone(&self.storing).try_acquire_many_owned(size).ok().filter(|_| !is_full);
         let recorder = Arc::clone(self);
         let unrecorded = self.metrics.unrecorded.begin();
+        let running = self.running.begin(&target.entry);
         self.tasks.spawn(trace::in_background(async move {
-            let _unrecorded = unrecorded;
+            let _guards = (unrecorded, running);
             let _held = recorder.objects.hold(content.object);
             let object = content.object;
             let body = whole(bytes.clone());
@@ -340,7 +357,9 @@ impl Recorder {
         };
         let Some(lease) = lease else { return self.pending.push(record) };
         let recorder = Arc::clone(self);
+        let running = self.running.begin(&record.target.entry);
         self.tasks.spawn(async move {
+            let _running = running;
             match lease.complete(|key, token| record.target.completion(key, token, None, Some(verdict))).await {
                 Ok(_) => {}
                 Err(error) if error.code().is_retryable() => recorder.pending.push(record),

@@ -31,7 +31,6 @@ impl RecordTarget {
     }
 }
 
-#[derive(Debug)]
 pub(super) struct PendingRecord {
     pub(super) key: LeaseKey,
     pub(super) target: RecordTarget,

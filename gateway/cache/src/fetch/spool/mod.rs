@@ -102,7 +102,6 @@ impl SpoolSpace {
 
 /// The buffer of a running download: append-only, in memory and then in files. One writer calls [`Spool::push`] and
 /// writes the files. Any number of [`SpoolReader`]s read it, each at its own pace.
-#[derive(Debug)]
 pub struct Spool {
     space: SpoolSpace,
     group: GroupId,
@@ -295,7 +294,6 @@ impl Spool {
 
 /// Reads the buffer of a running download. If no file can be written, the buffer keeps bytes in memory until all
 /// readers have read them.
-#[derive(Debug)]
 pub struct SpoolReader {
     spool: Arc<Spool>,
     id: u64,

@@ -25,6 +25,7 @@ async fn with_hardened_upstream() -> ManagementWorld {
     let mut world = World::with(vec![Config::default(), Config::default()], |settings| {
         settings[0].stands_for = "docker.io".parse().ok();
         settings[1].hardened = true;
+        settings[1].stands_for = "dhi.io".parse().ok();
     })
     .await;
     world.stop().await;
@@ -117,7 +118,7 @@ async fn the_report_has_weeks_teams_and_images_to_replace() {
     let [image] = &report["images"].as_array().unwrap()[..] else { panic!("{report}") };
     assert_eq!(
         image["counterpart"],
-        json!({ "upstream_id": 2, "image": "python", "tag": "3.13-debian13", "is_newer": false })
+        json!({ "upstream_id": 2, "name": "dhi.io/python", "image": "python", "tag": "3.13-debian13", "is_newer": false })
     );
     assert_eq!((&image["pulls"], &image["teams"]), (&json!(7), &json!(["data", "shop"])));
     assert_eq!(image["principals"][0]["principal"], "job:shop/checkout");
@@ -144,7 +145,7 @@ async fn an_old_version_is_listed_with_a_newer_one() {
     office.record_pulls(1, &[(0, 1, "library/python:3.11-slim", "token:ci", 2)]).await;
     let report = office.adoption("").await;
     assert_eq!((&report["total"], &report["images"][0]["registry_id"]), (&counts(2, 0, 2), &json!(1)));
-    let newer = json!({ "upstream_id": 2, "image": "python", "tag": "3.13-debian13", "is_newer": true });
+    let newer = json!({ "upstream_id": 2, "name": "dhi.io/python", "image": "python", "tag": "3.13-debian13", "is_newer": true });
     assert_eq!(report["images"][0]["counterpart"], newer);
 }
 
@@ -186,7 +187,7 @@ async fn exceptions_come_first_and_private_names_are_not_sent() {
     assert_eq!(report["total"], counts(7, 0, 1));
     assert_eq!(
         report["images"][0]["counterpart"],
-        json!({ "upstream_id": 2, "image": "golang", "tag": "1.25-dev", "is_newer": false })
+        json!({ "upstream_id": 2, "name": "dhi.io/golang", "image": "golang", "tag": "1.25-dev", "is_newer": false })
     );
     assert_eq!(office.listed_repositories(), [""; 0]);
 }
@@ -223,7 +224,7 @@ async fn a_trial_counts_what_the_rule_would_have_refused_and_changes_nothing() {
     assert_eq!(denied["refused"][0]["principal"], "job:shop/checkout");
     assert_eq!(denied["last_pulled_at"], "1970-01-31T00:00:00.000Z");
     assert_eq!(trial("rule=deny+python&days=7").await.body["pulls"], 5);
-    assert_eq!(trial("rule=allow+python").await.body["refused"][0]["image"], "library/ruby");
+    assert_eq!(trial("rule=allow+python").await.body["refused"][0]["image"], "docker.io/library/ruby");
     assert_eq!(trial("rule=python").await.status, 400);
     assert_eq!(office.reader().get("/api/v1/upstreams/1/rules").await.body, json!([]));
 }

@@ -59,7 +59,10 @@ async fn images_are_sorted_and_found_by_name_and_digest() {
     assert_eq!(names(&office, "search=TEAM").await, ["team/app"]);
     assert_eq!(names(&office, "image=app").await, ["app"]);
     assert!(names(&office, "only=unused").await.is_empty());
-    assert_eq!(list(&office, "search=taem/app").await["similar"], "team/app");
+    assert_eq!(
+        list(&office, "search=taem/app").await["similar"],
+        format!("{}/team/app", &office.world.upstream().url()["http://".len()..])
+    );
 
     let details = office.reader().get("/api/v1/registries/1/image?image=team/app").await.body;
     let digest = details["newest_digest"].as_str().unwrap();

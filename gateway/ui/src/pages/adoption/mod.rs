@@ -9,8 +9,8 @@ use askama::Template;
 use axum::Router;
 use axum::routing::get;
 use roadstead_api::{
-    Adoption, AdoptionCounts, AdoptionQuery, AppliedRule, Counterpart, Effect, FullRegistry, FullUpstream, Group,
-    ReplaceableImage, Request, TeamAdoption, UsageFormat, v1,
+    Adoption, AdoptionCounts, AdoptionQuery, AppliedRule, Effect, FullRegistry, FullUpstream, Group, ReplaceableImage,
+    Request, TeamAdoption, UsageFormat, v1,
 };
 
 use super::rule_form;
@@ -116,11 +116,7 @@ impl AdoptionPage<'_> {
     }
 
     fn page_of(&self, team: &TeamAdoption) -> String {
-        Fields::default()
-            .with("name", &team.name)
-            .with("group", team.group_id)
-            .with("weeks", self.weeks)
-            .link(TEAM_PATH)
+        Fields::of("name", &team.name).with("group", team.group_id).with("weeks", self.weeks).link(TEAM_PATH)
     }
 
     /// Describes the rules that apply to an image, such as "refused for 2 teams". `None` if no rule applies.
@@ -142,11 +138,6 @@ impl AdoptionPage<'_> {
     }
 }
 
-fn upstream_of<'a>(adoption: &'a Adoption, counterpart: &Counterpart) -> &'a str {
-    let mut hardened = adoption.hardened_upstreams.iter();
-    hardened.find(|upstream| upstream.id == counterpart.upstream_id).map_or("", |upstream| &upstream.name)
-}
-
 fn has_shares(adoption: &Adoption) -> bool {
     !adoption.hardened_upstreams.is_empty() && adoption.total.pulls > 0
 }
@@ -155,9 +146,9 @@ fn shares(counts: &AdoptionCounts) -> Bar {
     Bar::of_total(counts.pulls, &[(counts.hardened_pulls, "f-accent"), (counts.replaceable_pulls, "f-warn-soft")])
 }
 
-/// `image:tag`, or only `image` for a pull by digest.
+/// The full name with the tag, or without one for a pull by digest.
 fn tagged(image: &ReplaceableImage) -> String {
-    image.tag.as_ref().map_or_else(|| image.image.clone(), |tag| format!("{}:{tag}", image.image))
+    image.tag.as_ref().map_or_else(|| image.name.clone(), |tag| format!("{}:{tag}", image.name))
 }
 
 /// The name of the original image, as a link to its page in the registry that clients requested it from.
@@ -165,23 +156,13 @@ fn requested(image: &ReplaceableImage) -> ImageName {
     ImageName::new(tagged(image)).linked(Some(image.registry_id))
 }
 
-/// The name of the hardened image that can replace `image`. If the registry can serve it, the name is written as a
-/// `replace` rule needs it, which may include a host.
-fn counterpart_name(image: &ReplaceableImage) -> String {
-    let Counterpart { image: repository, tag, .. } = &image.counterpart;
-    image.replacement.clone().unwrap_or_else(|| format!("{repository}:{tag}"))
-}
-
 /// The URL of the form for a new rule about `image`, prefilled for `team`. An empty `team` means all teams.
 fn new_rule(image: &ReplaceableImage, team: &str) -> String {
-    let instead = counterpart_name(image);
-    let values = Fields::default()
-        .with("effect", "warn")
+    let values = Fields::of("effect", "warn")
         .with("image", tagged(image))
-        .with("instead", instead)
+        .with("instead", image.counterpart.tagged())
         .with("teams", team);
-    let lacks = image.replacement.is_none().then_some(image.counterpart.upstream_id.to_string());
-    rule_form::address(image.registry_id, &values.with("lacks", lacks.unwrap_or_default()))
+    rule_form::address(image.registry_id, &values)
 }
 
 /// Describes the effect of a rule on an image and when it begins, such as "replaced from 15 January".

@@ -1,9 +1,9 @@
 //! The page that tells one team which images to replace with hardened ones. Its link is meant to be sent to that team.
 
 use askama::Template;
-use roadstead_api::{Adoption, AppliedRule, Effect, FullRegistry, PrincipalPulls, ReplaceableImage, Time, UsageFormat};
+use roadstead_api::{AppliedRule, Effect, FullRegistry, PrincipalPulls, ReplaceableImage, Time, UsageFormat};
 
-use super::{TEAM_PATH, chosen_weeks, gaps, new_rule, period, periods, report, requested, rule_text, upstream_of};
+use super::{TEAM_PATH, chosen_weeks, gaps, new_rule, period, periods, report, requested, rule_text};
 use crate::components::{ImageName, Pager, State};
 use crate::error::Result;
 use crate::fields::Fields;
@@ -19,7 +19,6 @@ const PROJECTS_MAX: usize = 5;
 struct TeamPage<'a> {
     visit: &'a Visit,
     name: &'a str,
-    adoption: &'a Adoption,
     weeks: u64,
     headline: String,
     detail: String,
@@ -116,7 +115,6 @@ pub async fn show(visit: Visit) -> Result {
     let page = TeamPage {
         visit: &visit,
         name,
-        adoption: &adoption,
         weeks,
         headline,
         detail,
@@ -134,7 +132,7 @@ impl TeamPage<'_> {
     }
 
     fn audit_address(&self) -> String {
-        let query = Fields::default().with("kind", "pull").with("principal", audit::of_team(self.name));
+        let query = Fields::of("kind", "pull").with("principal", audit::of_team(self.name));
         query.with("days", self.weeks * 7).link("/ui/audit")
     }
 
@@ -156,14 +154,13 @@ impl TeamPage<'_> {
         {
             return ImageName::new(instead);
         }
-        let name = ImageName::new(super::counterpart_name(image));
+        let name = ImageName::new(image.counterpart.tagged());
         name.linked(self.registry_of_counterpart(image).map(|registry| registry.common.id))
     }
 
     fn is_other_than_counterpart(&self, row: &Replacement<'_>) -> bool {
-        let usual = format!("{}:{}", row.image.counterpart.image, row.image.counterpart.tag);
         let instead = row.rule.and_then(|rule| rule.instead.as_ref());
-        instead.is_some_and(|instead| *instead != usual && Some(instead) != row.image.replacement.as_ref())
+        instead.is_some_and(|instead| *instead != row.image.counterpart.tagged())
     }
 
     /// The path prefix of another registry that serves the hardened image. `None` if the team's own registry serves it,

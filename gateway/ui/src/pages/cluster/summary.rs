@@ -41,8 +41,10 @@ pub fn summary(cluster: &Cluster) -> ClusterSummary {
         _ if !cluster.has_leader => "This gateway answers".to_owned(),
         _ => format!("{gateways} and {} answer", counted(nodes, "node")),
     };
-    let problems =
-        [of_nodes(cluster), of_stores(cluster), of_backups(cluster), of_clocks(cluster), of_versions(cluster)];
+    let clocks = cluster.wrong_clocks.iter().map(|clock| {
+        ClusterProblem::warning(format::sentence(clock), "Check the time synchronisation (NTP) of both machines.")
+    });
+    let problems = [of_nodes(cluster), of_stores(cluster), of_backups(cluster), clocks.collect(), of_versions(cluster)];
     ClusterSummary { sentence, problems: problems.into_iter().flatten().collect() }
 }
 
@@ -122,13 +124,6 @@ fn of_backups(cluster: &Cluster) -> Vec<ClusterProblem> {
         )
     });
     problems.collect()
-}
-
-fn of_clocks(cluster: &Cluster) -> Vec<ClusterProblem> {
-    let clocks = cluster.wrong_clocks.iter().map(|clock| {
-        ClusterProblem::warning(format::sentence(clock), "Check the time synchronisation (NTP) of both machines.")
-    });
-    clocks.collect()
 }
 
 fn of_versions(cluster: &Cluster) -> Vec<ClusterProblem> {

@@ -2,7 +2,7 @@
 //! delays updates of the tag, the visitor can also release a new digest before the delay ends.
 
 use askama::Template;
-use roadstead_api::{Effect, Explanation, FullRegistry, Rule, TagDigest};
+use roadstead_api::{Explanation, FullRegistry, Rule, TagDigest};
 
 use crate::components::Pager;
 use crate::fields::Fields;
@@ -41,22 +41,18 @@ impl<'a> History<'a> {
         self.explained.by_rules.selected_by.as_ref().map(|deciding| &deciding.rule)
     }
 
-    fn pin(&self) -> Option<&Rule> {
-        self.rule().filter(|rule| rule.effect == Effect::Pin)
-    }
-
     /// The button next to a digest in the tag's history, such as "Pin": its label, and the URL of the form that it
     /// opens.
     fn action(&self, seen: &TagDigest) -> Option<(&'static str, String)> {
-        let Explanation { repository, reference, .. } = self.explained;
+        let Explanation { name, reference, .. } = self.explained;
         let (label, effect, image) = match seen.held_until {
-            Some(_) => ("Release", "release", repository.clone()),
-            None if self.is_served(seen) && self.pin().is_some() => return None,
-            None if self.is_served(seen) => ("Pin", "pin", format!("{repository}:{reference}")),
+            Some(_) => ("Release", "release", name.clone()),
+            None if self.is_served(seen) && self.explained.pin().is_some() => return None,
+            None if self.is_served(seen) => ("Pin", "pin", format!("{name}:{reference}")),
             None if seen == &self.explained.by_rules.history[0] => return None,
-            None => ("Roll back", "pin", format!("{repository}:{reference}")),
+            None => ("Roll back", "pin", format!("{name}:{reference}")),
         };
-        let values = Fields::default().with("effect", effect).with("image", image).with("digest", &seen.digest);
+        let values = Fields::of("effect", effect).with("image", image).with("digest", &seen.digest);
         self.may_change.then(|| (label, rule_form::address(self.registry, &values.with("page", self.page))))
     }
 }

@@ -4,11 +4,12 @@ use askama::Template;
 use axum::extract::Path;
 use futures::future::join_all;
 use roadstead_api::{
-    Explanation, ExplanationQuery, FullRegistry, ImageDetails, ImageDetailsQuery, ImageTag, Rule, TeamPulls, Time, v1,
+    Explanation, ExplanationQuery, FullRegistry, ImageDetails, ImageDetailsQuery, ImageTag, Rule, TeamPulls, Time,
+    Usage, v1,
 };
-use roadstead_proto::configuration::rule::{ImageRules, RegistryRules};
-use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
-use roadstead_proto::image_reference::with_reference;
+use roadstead_proto::configuration::rule::{ClientRules, GroupRules};
+use roadstead_proto::image::name::{Tag, split_host};
+use roadstead_proto::image_reference::{ImageReference, with_reference};
 
 use super::forecast::{self, Reason};
 use super::history::History;
@@ -17,7 +18,7 @@ use crate::components::{Bar, Command, ImageName, Pager, Sign, State, Unavailable
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format::{count, counted, short_id, timestamp};
-use crate::pages::audit;
+use crate::pages::{audit, rule_form};
 use crate::visit::Visit;
 
 /// Maximum number of rows in the table of teams that pull the image. Further teams are summed up in one row.
@@ -47,6 +48,7 @@ struct ImagePage<'a> {
     /// All registries of the group that owns the shown registry.
     registries: Vec<&'a FullRegistry>,
     explained: &'a Explanation,
+    rules: Vec<Rule>,
     headline: (String, String),
     reasons: Vec<Reason>,
     history: Option<History<'a>>,
@@ -59,11 +61,9 @@ struct ImagePage<'a> {
 }
 
 pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
-    let (repository, reference) = split_reference(&name);
-    if repository.parse::<RepositoryName>().is_err() || reference.is_some_and(|text| text.parse::<Reference>().is_err())
-    {
-        return Err(PageError::not_found());
-    }
+    let image: ImageReference = name.parse().map_err(|_| PageError::not_found())?;
+    let (written, reference) = (image.name(), image.reference.as_ref().map(ToString::to_string));
+    let (repository, reference) = (written.as_str(), reference.as_deref());
     let registries = visit.registries().await?;
     let registry = choose_registry(&visit, &registries, repository).await?;
     let id = registry.common.id;
@@ -77,26 +77,20 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
     };
     let (mut details, mut failure) = details_of(repository).await;
     let mut shared = SharedImages::read(&visit, repository.rsplit('/').next().unwrap_or(repository)).await?;
-    shared.rows.retain(|row| row.usage.registry_id == Some(id));
-    // Find the name by which clients pull the repository. It may begin with a host, such as `quay.io/`, which is
-    // missing if the visitor followed a link from a log or a report.
-    let own_names = details.stored.iter().map(|stored| stored.pulled_as.as_str());
-    let shared_rows = shared.rows.iter().filter(|row| row.usage.image.as_deref() == Some(repository));
-    let names = own_names.chain(shared_rows.map(|row| split_reference(&row.name).0));
-    let pulled_as = names.min_by_key(|name| name.len()).unwrap_or(repository).to_owned();
-    shared.rows.retain(|row| split_reference(&row.name).0 == pulled_as);
+    let is_of_image = |usage: &Usage| [&usage.name, &usage.image].iter().any(|one| one.as_deref() == Some(repository));
+    shared.rows.retain(|row| row.usage.registry_id == Some(id) && is_of_image(&row.usage));
     let explain = |details: &ImageDetails| {
         let most_pulled = details.tags.first().map(|tag| tag.tag.as_str());
         let most_pulled = most_pulled.or_else(|| shared.rows.iter().find_map(|row| row.usage.tag.as_deref()));
         let reference = reference.or(most_pulled).or(details.newest_digest.as_deref()).unwrap_or("latest");
         v1::EXPLAIN.fields(&ExplanationQuery {
             registry_id: id,
-            image: with_reference(&pulled_as, reference),
+            image: with_reference(repository, reference),
             team: None,
         })
     };
     let mut explained = visit.api.call(explain(&details)).await?;
-    if explained.repository != repository && explained.by_rules.replaces.is_none() {
+    if explained.repository != repository && explained.name != repository && explained.by_rules.replaces.is_none() {
         (details, failure) = details_of(&explained.repository).await;
     }
     // Upstreams that mirror different hosts may have unrelated repositories with the same name. So the page shows
@@ -108,11 +102,7 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
     if reference.is_none() {
         explained = visit.api.call(explain(&details)).await?;
     }
-    let name = if pulled_as.contains('/') || explained.by_rules.replaces.is_some() {
-        explained.image.clone()
-    } else {
-        with_reference(&explained.repository, &explained.reference)
-    };
+    let name = explained.requested();
     let measured = details.tags.iter().take(if visit.query.has("tags") { 0 } else { TAGS_SHOWN });
     let contents = join_all(measured.map(|tag| content(&visit, id, split_reference(&name).0, tag))).await;
     let of_group = registries.iter().filter(|other| other.common.group_id == registry.common.group_id);
@@ -122,6 +112,7 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
         registry,
         registries: of_group.collect(),
         explained: &explained,
+        rules: rule_form::rules_in(&visit, registry).await?,
         headline: roadstead_api::forecast::headline(&explained, &|at| forecast::near_time(&visit.clock, at)),
         reasons: forecast::reasons(&explained, &visit.clock),
         history: History::of(&visit, registry, &name, &explained),
@@ -163,12 +154,6 @@ impl ImagePage<'_> {
         split_reference(self.name).0
     }
 
-    /// The repository whose tags and pulls are shown. If a rule replaces the image, this is the requested repository
-    /// and not the replacement.
-    fn own_repository(&self) -> &str {
-        self.explained.by_rules.replaces.as_deref().map_or(&self.explained.repository, |name| split_reference(name).0)
-    }
-
     fn address(&self, name: &str) -> String {
         ImageName::address(name, Some(self.registry.common.id))
     }
@@ -182,18 +167,23 @@ impl ImagePage<'_> {
     }
 
     fn audit_address(&self, team: &str) -> String {
-        let query = Fields::default().with("kind", "pull").with("image", self.own_repository());
+        let query = Fields::of("kind", "pull").with("image", self.repository());
         query.with("principal", audit::of_team(team)).with("days", 30).link("/ui/audit")
     }
 
     fn command(&self, start: &str) -> Command {
         let option = if start.starts_with("podman") && !self.visit.is_secure() { " --tls-verify=false" } else { "" };
-        Command::new(format!(
-            "{start}{option} {}/{}/{}",
-            self.visit.quoted_host(),
-            self.registry.pull_prefix,
-            self.name
-        ))
+        let (host, prefix) = (self.visit.quoted_host(), &self.registry.pull_prefix);
+        Command::new(format!("{start}{option} {host}/{prefix}/{}", self.name_after_prefix()))
+    }
+
+    /// The name as a client can write it after the registry's prefix, where a port is not valid. The gateway finds the
+    /// port of a host, unless the registry has that host with several ports. The host is left out in that case.
+    fn name_after_prefix(&self) -> String {
+        let with_port = split_host(self.name).and_then(|(host, path)| Some((host.split_once(':')?.0, path)));
+        let Some((host, path)) = with_port else { return self.name.to_owned() };
+        let ports = self.registry.mirrors.iter().filter(|other| other.split(':').next() == Some(host)).count();
+        if ports <= 1 && host.contains('.') { format!("{host}/{path}") } else { path.to_owned() }
     }
 
     fn may_change(&self) -> bool {
@@ -215,15 +205,16 @@ impl ImagePage<'_> {
     /// The rules that refuse or replace this image for some teams. They are listed separately, because the page's
     /// headline describes only what the visitor's own pull would get.
     fn team_rules(&self) -> Vec<String> {
-        let Ok(repository) = self.own_repository().parse::<RepositoryName>() else { return Vec::new() };
+        let name =
+            self.explained.by_rules.replaces.as_deref().map_or(&*self.explained.name, |name| split_reference(name).0);
         let tag = split_reference(self.name).1.and_then(|text| text.parse::<Tag>().ok());
         let text_if_matching = |rule: &Rule| {
             let of_teams = rule.to_domain().ok().filter(|rule| !rule.teams.is_empty())?;
-            let rules = RegistryRules::new(vec![of_teams]).ok()?;
-            let rules = ImageRules::of_all_clients(&rules, self.visit.clock.now).with_name(&repository);
+            let rules = GroupRules::new(vec![of_teams]).ok()?;
+            let rules = ClientRules::of_all_clients(&rules, self.visit.clock.now).of_image(name);
             rules.verdict(tag.as_ref()).map(|_| rule.to_string())
         };
-        self.registry.rules.iter().filter_map(text_if_matching).collect()
+        self.rules.iter().filter_map(text_if_matching).collect()
     }
 
     /// The digest that a pull of `tag` gets. It differs from the upstream's digest if a rule pins the tag or delays its
@@ -264,7 +255,7 @@ impl ImagePage<'_> {
     fn last_failure(&self) -> Option<(String, State)> {
         let story = self.explained.last_failure.as_ref()?;
         let text = format!("A pull failed at {}.", forecast::near_time(&self.visit.clock, &story.at));
-        Some((Fields::default().with("q", &story.request_id).link("/ui/why"), State::new(Sign::Warn, text)))
+        Some((Fields::of("q", &story.request_id).link("/ui/why"), State::new(Sign::Warn, text)))
     }
 
     fn pulls(&self) -> u64 {
@@ -285,12 +276,13 @@ impl ImagePage<'_> {
         Bar::compared(team.pulls, self.details.teams.first().map_or(0, |first| first.pulls))
     }
 
-    /// The cached copies of the shown tag or digest, each as `<upstream ID>/<image name>`. The form that removes them
-    /// from the cache submits these values.
+    /// The cached copies of the shown tag or digest, each as `<upstream ID>/<repository>:<tag>`. The form that removes
+    /// them from the cache submits these values.
     fn cached_copies(&self) -> Vec<String> {
         let cached = self.explained.upstreams.iter().filter(|one| one.cached || one.reserved || one.evicted);
-        let own = cached.filter(|one| self.details.stored.iter().any(|stored| stored.upstream_id == one.id));
-        own.map(|upstream| format!("{}/{}", upstream.id, self.name)).collect()
+        let own = cached.filter_map(|one| self.details.stored.iter().find(|stored| stored.upstream_id == one.id));
+        let reference = &self.name[self.repository().len()..];
+        own.map(|stored| format!("{}/{}{reference}", stored.upstream_id, stored.image)).collect()
     }
 
     /// The image's tag, or its digest in shortened form.

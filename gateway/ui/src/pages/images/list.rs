@@ -36,11 +36,10 @@ pub async fn show(visit: Visit) -> Result {
     let text = visit.query.text("q");
     let search = SearchText::parse(text);
     if !text.is_empty() && !matches!(search, SearchText::Word(_)) {
-        return Ok(Redirect::to(&Fields::default().with("q", text).link("/ui/search")).into_response());
+        return Ok(Redirect::to(&Fields::of("q", text).link("/ui/search")).into_response());
     }
-    let only = ImageKind::ALL.iter().copied().find(|kind| kind.name() == visit.query.text("only"));
-    let order = ImageOrder::ALL.iter().copied().find(|order| order.name() == visit.query.text("order"));
-    let order = order.unwrap_or(ImageOrder::Pulls);
+    let only = visit.query.parsed("only");
+    let order = visit.query.parsed("order").unwrap_or(ImageOrder::Pulls);
     let query = ImageQuery { search: visit.query.optional("q"), only, order_by: Some(order), ..ImageQuery::default() };
     let number = visit.query.parsed("page").unwrap_or(1_u32).max(1) as usize;
     let found = visit.api.call(v1::LIST_IMAGES.fields(&query).page(number, Pager::ROWS)).await?;
@@ -60,8 +59,8 @@ pub async fn show(visit: Visit) -> Result {
         headline,
         filters: filters(&visit.query, &found.matching, only),
         order,
-        pager: Pager::page("/ui/images", &visit.query, "page", number_of(&found.matching, only) as usize),
-        search_link: (!text.is_empty()).then(|| Fields::default().with("q", text).link("/ui/search")),
+        pager: Pager::page(PATH, &visit.query, "page", number_of(&found.matching, only) as usize),
+        search_link: (!text.is_empty()).then(|| Fields::of("q", text).link("/ui/search")),
     };
     visit.page("Images", &page)
 }
@@ -88,7 +87,7 @@ fn headline(found: &Images, text: &str) -> (String, String) {
 /// The headline and subtitle for a group that has no matching image in its own cache, but uses upstreams of other
 /// groups. The headline counts the images that the group has pulled through those upstreams.
 fn headline_of_shared(shared: &SharedImages<'_>, text: &str) -> (String, String) {
-    let repositories: HashSet<_> = shared.rows.iter().map(|row| &row.usage.image).collect();
+    let repositories: HashSet<_> = shared.rows.iter().map(|row| &row.usage.name).collect();
     let images = match repositories.len() as u64 {
         number if shared.is_cut => format!("at least {}", counted(number, "image")),
         0 => "no image".to_owned(),
@@ -141,7 +140,7 @@ impl ListPage<'_> {
     /// The image's name as a link to its page. There is no link if no registry uses the image's upstream, because such
     /// an image has no page.
     fn name(&self, image: &Image) -> ImageName {
-        let name = ImageName::new(&image.pulled_as);
+        let name = ImageName::new(&image.name);
         if image.registry_id.is_some() { name.linked(image.registry_id) } else { name }
     }
 

@@ -10,6 +10,7 @@ mod shared;
 use axum::Router;
 use axum::routing::get;
 use roadstead_api::{ImageQuery, Images, v1};
+use roadstead_proto::image::name::split_tag;
 
 pub use self::shared::SharedImages;
 use crate::error::Result;
@@ -21,7 +22,7 @@ pub fn routes() -> Router {
         .route("/ui/images/{*name}", get(image::show).post(purge_and_download::download_one))
 }
 
-/// Reads at most `most` cached images with this repository name. There can be several, one for each upstream.
+/// Reads at most `most` cached images with this full name or repository. There can be several, one for each upstream.
 pub async fn named(visit: &Visit, repository: &str, most: usize) -> Result<Images> {
     let query = ImageQuery { image: Some(repository.to_owned()), ..ImageQuery::default() };
     visit.api.call(v1::LIST_IMAGES.fields(&query).page(1, most)).await
@@ -29,6 +30,5 @@ pub async fn named(visit: &Visit, repository: &str, most: usize) -> Result<Image
 
 /// Separates a repository from its tag or digest.
 fn split_reference(name: &str) -> (&str, Option<&str>) {
-    let parts = name.split_once('@').or_else(|| name.split_once(':'));
-    parts.map_or((name, None), |(repository, reference)| (repository, Some(reference)))
+    name.split_once('@').map_or_else(|| split_tag(name), |(repository, digest)| (repository, Some(digest)))
 }

@@ -41,9 +41,9 @@ struct Chosen<'a> {
 impl Chosen<'_> {
     fn name(&self) -> String {
         match self.reference {
-            Some(digest) if digest.contains(':') => format!("{}@{}", self.stored.pulled_as, short_id(digest)),
-            Some(tag) => with_reference(&self.stored.pulled_as, tag),
-            None => self.stored.pulled_as.clone(),
+            Some(digest) if digest.contains(':') => format!("{}@{}", self.stored.name, short_id(digest)),
+            Some(tag) => with_reference(&self.stored.name, tag),
+            None => self.stored.name.clone(),
         }
     }
 }
@@ -141,7 +141,7 @@ async fn download_again(visit: &Visit, chosen: &[Chosen<'_>], next: &str) -> Res
         let tags =
             details.tags.iter().filter(|tag| tag.upstream_id == stored.upstream_id).take(TAGS_MAX).map(|tag| &tag.tag);
         let references = tags.chain(details.newest_digest.iter().filter(|_| details.tags.is_empty()));
-        let names = references.map(|reference| with_reference(&stored.pulled_as, reference));
+        let names = references.map(|reference| with_reference(&stored.name, reference));
         by_registry.entry(id).or_default().extend(names);
     }
     download(visit, by_registry, next).await

@@ -28,7 +28,7 @@ pub struct SharedImages<'a> {
 html_safe!(SharedImages<'_>);
 
 pub struct SharedImage {
-    /// The name by which clients pull the image, with its tag.
+    /// The full name of the image, with its tag.
     pub name: String,
     pub upstream: String,
     pub usage: Usage,
@@ -66,15 +66,8 @@ impl SharedImage {
     /// Returns `None` unless the image came from one of `upstreams`.
     fn new(usage: Usage, upstreams: &[FullUpstream]) -> Option<Self> {
         let upstream = upstreams.iter().find(|upstream| Some(upstream.common.id) == usage.upstream_id)?;
-        let naming = upstream.naming().filter(|naming| naming.needs_host());
-        let host = naming.as_ref().and_then(|naming| naming.namespaces().find(|host| !host.as_str().contains(':')));
-        let host = host.map(|host| format!("{host}/")).unwrap_or_default();
         let tag = usage.tag.as_ref().map(|tag| format!(":{tag}")).unwrap_or_default();
-        Some(Self {
-            name: format!("{host}{}{tag}", usage.image.as_ref()?),
-            upstream: upstream.common.name.clone(),
-            usage,
-        })
+        Some(Self { name: format!("{}{tag}", usage.name.as_ref()?), upstream: upstream.common.name.clone(), usage })
     }
 
     fn linked(&self) -> ImageName {

@@ -52,16 +52,15 @@ async fn show(visit: Visit) -> Result {
     let with_sign = |sign| upstreams.iter().filter(|health| health.state.sign == sign).count() as u64;
     let healthy = with_sign(Sign::Well);
     let unproven = with_sign(Sign::Waiting);
-    let mut answering = String::new();
+    let mut well = String::new();
     if visit.is_admin()
         && let Ok(cluster) = visit.api.call(v1::SHOW_CLUSTER).await
     {
         let summary = cluster::summary(&cluster);
-        answering = format!("{}. ", summary.sentence);
+        well = format!("{}. ", summary.sentence);
         problems.extend(summary.problems.into_iter().map(Problem::from));
     }
     problems.sort_by_key(|problem| problem.sign);
-    let mut well = answering;
     if healthy > 0 {
         well += &format!("{} answered without a problem in the last 24 hours. ", counted(healthy, "upstream"));
     }

@@ -36,7 +36,7 @@ impl SavingsSection {
     /// `None` if nothing was pulled in 30 days.
     pub async fn read(visit: &Visit) -> Result<Option<Self>> {
         let price = visit.cookie(PRICE).map(|text| Fields::parse(text.as_bytes()));
-        let default = || Fields::default().with("price", DEFAULT_PRICE_PER_GB).with("currency", "$");
+        let default = || Fields::of("price", DEFAULT_PRICE_PER_GB).with("currency", "$");
         let price = price.filter(|price| price_of(price).is_some()).unwrap_or_else(default);
         let saved_since = async |from: Time| {
             let query =
@@ -86,7 +86,7 @@ fn price_of(fields: &Fields) -> Option<f64> {
 pub async fn set_price(visit: Visit) -> Result {
     let refusal = "the price has to be a number such as 0.05, and the currency may have three characters";
     let price = price_of(&visit.form).ok_or_else(|| PageError::field("price", refusal))?;
-    let value = Fields::default().with("price", price).with("currency", visit.form.text("currency")).link("");
+    let value = Fields::of("price", price).with("currency", visit.form.text("currency")).link("");
     let cookie = visit.set_cookie(PRICE, value.trim_start_matches('?'), PREFERENCE_LIFETIME);
     Ok(([(SET_COOKIE, cookie)], Redirect::to("/ui/")).into_response())
 }

@@ -47,7 +47,8 @@ impl Clients {
         } else {
             format!("[[registry]]\nlocation = \"{host}\"{insecure}\n\n")
         };
-        let podman = format!("{itself}[[registry]]\nprefix = \"docker.io\"\nlocation = \"{host}/{path}\"{insecure}");
+        let podman =
+            format!("{itself}[[registry]]\nprefix = \"docker.io\"\nlocation = \"{host}/{path}/docker.io\"{insecure}");
         let gitlab = format!(
             "build:\n  image: docker:28\n  services: [docker:28-dind]\n  script:\n    \
              - echo \"$CI_JOB_TOKEN\" | docker login -u gitlab-ci-token --password-stdin {word}\n    - {pull}"

@@ -1,8 +1,6 @@
 //! The form that creates a registry, and adds the public upstreams that the visitor selects.
 
 use askama::Template;
-use axum::Router;
-use axum::routing::get;
 use roadstead_api::{
     ConnectionFields, FullUpstream, GroupName, KNOWN_REGISTRIES, KnownRegistry, Registry, RegistryFields,
     UpstreamFields, UpstreamSpec, v1, v4,
@@ -19,10 +17,6 @@ fn public_upstreams() -> impl Iterator<Item = &'static KnownRegistry> {
     KNOWN_REGISTRIES.iter().filter(|known| !known.is_cloud())
 }
 
-pub fn routes() -> Router {
-    Router::new().route("/ui/registries/new", get(show).post(create))
-}
-
 #[derive(Template)]
 #[template(path = "registries/create.html")]
 struct NewRegistry {
@@ -32,8 +26,8 @@ struct NewRegistry {
     groups: Vec<(u64, String)>,
 }
 
-async fn show(visit: Visit) -> Result {
-    let values = Fields::default().with("group_id", visit.caller.group_id);
+pub async fn show(visit: Visit) -> Result {
+    let values = Fields::of("group_id", visit.caller.group_id);
     render(&visit, Form::new(values.with("docker-hub", true).with("mcr", true).with("quay", true))).await
 }
 
@@ -46,7 +40,7 @@ async fn render(visit: &Visit, form: Form) -> Result {
     visit.page("New registry", &NewRegistry { form, groups })
 }
 
-async fn create(visit: Visit) -> Result {
+pub async fn create(visit: Visit) -> Result {
     let form = &visit.form;
     let group = form.parsed("group_id").unwrap_or(visit.caller.group_id);
     let mut existing = visit.upstreams().await?;

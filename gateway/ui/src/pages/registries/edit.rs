@@ -1,9 +1,7 @@
 //! The forms that change a registry's name and access settings, empty its cache, or delete it.
 
 use askama::Template;
-use axum::Router;
 use axum::extract::Path;
-use axum::routing::{get, post};
 use roadstead_api::{FullRegistry, FullRegistryFields, RegistryFields, v1, v4};
 
 use super::address;
@@ -11,13 +9,6 @@ use crate::components::{Form, Question};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::visit::Visit;
-
-pub fn routes() -> Router {
-    Router::new()
-        .route("/ui/registries/{id}/edit", get(show).post(save))
-        .route("/ui/registries/{id}/purge", post(purge))
-        .route("/ui/registries/{id}/delete", post(delete))
-}
 
 #[derive(Template)]
 #[template(path = "registries/edit.html")]
@@ -27,16 +18,9 @@ struct EditRegistry<'a> {
     form: Form,
 }
 
-async fn changeable(visit: &Visit, id: u64) -> Result<FullRegistry> {
-    let registry = visit.registry(id).await?;
-    visit.check_may_change(registry.common.group_id)?;
-    Ok(registry)
-}
-
-async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
-    let registry = changeable(&visit, id).await?;
-    let values = Fields::default()
-        .with("name", &registry.common.name)
+pub async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
+    let registry = visit.changeable_registry(id).await?;
+    let values = Fields::of("name", &registry.common.name)
         .with("description", registry.common.description.as_deref().unwrap_or_default())
         .with("prefix", registry.prefix.as_deref().unwrap_or_default())
         .with("official_images", registry.official_images)
@@ -44,8 +28,8 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
     visit.page("Edit the registry", &EditRegistry { visit: &visit, registry: &registry, form: Form::new(values) })
 }
 
-async fn save(visit: Visit, Path(id): Path<u64>) -> Result {
-    let registry = changeable(&visit, id).await?;
+pub async fn save(visit: Visit, Path(id): Path<u64>) -> Result {
+    let registry = visit.changeable_registry(id).await?;
     if let Err(error) = change(&visit, &registry).await {
         let form = Form::refused(&visit.form, error)?;
         return visit.page("Edit the registry", &EditRegistry { visit: &visit, registry: &registry, form });
@@ -64,7 +48,6 @@ async fn change(visit: &Visit, registry: &FullRegistry) -> Result<()> {
     let changed = |name, before| Some(form.has(name)).filter(|now| *now != before);
     let fields = FullRegistryFields {
         anonymous_pull: changed("anonymous_pull", registry.anonymous_pull),
-        rules: None,
         official_images: changed("official_images", registry.official_images),
         prefix: (visit.is_admin() && form.optional("prefix") != registry.prefix)
             .then(|| form.text("prefix").to_owned()),
@@ -76,26 +59,20 @@ async fn change(visit: &Visit, registry: &FullRegistry) -> Result<()> {
     Ok(())
 }
 
-async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
-    let name = changeable(&visit, id).await?.common.name;
+pub async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
+    let name = visit.changeable_registry(id).await?.common.name;
     let question = Question::new(
         format!("Purge the cache of “{name}”?"),
         "The images of upstreams that only this registry uses are deleted. The next pulls download them again.",
         address(id),
     )
     .cancel_label("Keep them");
-    if let Some(page) = visit.ask(question)? {
-        return Ok(page);
-    }
-    visit.api.call(v4::PURGE_REGISTRY.id(id)).await?;
-    visit.done(
-        &address(id),
-        format!("The upstreams that only “{name}” uses were purged. Shared ones keep their images."),
-    )
+    let notice = format!("The upstreams that only “{name}” uses were purged. Shared ones keep their images.");
+    visit.ask_and_call(question, v4::PURGE_REGISTRY.id(id), &address(id), &notice).await
 }
 
-async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
-    let name = changeable(&visit, id).await?.common.name;
+pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
+    let name = visit.changeable_registry(id).await?.common.name;
     let question = Question::new(
         format!("Delete “{name}”?"),
         "Every pull from its address fails then. Upstreams that only it uses are deleted too, with their passwords and \
@@ -103,9 +80,5 @@ async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
         address(id),
     )
     .must_type(&name);
-    if let Some(page) = visit.ask(question)? {
-        return Ok(page);
-    }
-    visit.api.call(v4::DELETE_REGISTRY.id(id)).await?;
-    visit.done("/ui/registries", format!("“{name}” was deleted."))
+    visit.ask_and_call(question, v4::DELETE_REGISTRY.id(id), "/ui/registries", &format!("“{name}” was deleted.")).await
 }

@@ -11,13 +11,14 @@ use axum::extract::Path;
 use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::{get, post};
 use roadstead_api::{
-    FullRegistry, GroupName, GroupQuery, LinkPosition, REFUSED_BY_REGISTRY, RegistryUpstream, Rule, SavingsQuery,
+    Effect, FullRegistry, GroupName, GroupQuery, LinkPosition, REFUSED_BY_GROUP, RegistryUpstream, Rule, SavingsQuery,
     ScheduledWarmUp, TrafficFilter, v1, v4,
 };
 use roadstead_proto::time::DAY;
 
 use self::clients::Clients;
 pub(super) use self::clients::example_advice;
+use super::rule_form;
 use super::upstream_health::UpstreamHealth;
 use super::upstreams::RuleText;
 use crate::components::{ImageName, Prose, Sign};
@@ -34,9 +35,11 @@ pub fn routes() -> Router {
         .route("/ui/registries", get(choose))
         .route("/ui/registries/{id}", get(show))
         .route("/ui/registries/{id}/move", post(move_upstream))
-        .merge(create::routes())
-        .merge(edit::routes())
-        .merge(warm_up::routes())
+        .route("/ui/registries/new", get(create::show).post(create::create))
+        .route("/ui/registries/{id}/edit", get(edit::show).post(edit::save))
+        .route("/ui/registries/{id}/purge", post(edit::purge))
+        .route("/ui/registries/{id}/delete", post(edit::delete))
+        .route("/ui/registries/{id}/warm-up", get(warm_up::show).post(warm_up::submit))
 }
 
 fn address(id: u64) -> String {
@@ -97,7 +100,7 @@ impl Place {
 
 struct RuleRow {
     rule: Rule,
-    /// The ID and the name of the upstream that the rule belongs to. `None` for a rule of the registry.
+    /// The ID and the name of the upstream that the rule belongs to. `None` for a rule of the group.
     upstream: Option<(u64, String)>,
     state: &'static str,
     refused: u64,
@@ -122,7 +125,7 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
         may_change: visit.may_change(registry.common.group_id),
         headline: headline(registry, &order),
         remark: remark.join(" "),
-        rules: rule_rows(&visit, registry, &order).await,
+        rules: rule_rows(&visit, registry, rule_form::rules_in(&visit, registry).await?, &order).await,
         order,
         warm_up: warm_up::scheduled(&visit, id).await?,
         clients: Clients::of(&visit, registry),
@@ -159,17 +162,17 @@ fn headline(registry: &FullRegistry, order: &[Place]) -> String {
     }
 }
 
-async fn rule_rows(visit: &Visit, registry: &FullRegistry, order: &[Place]) -> Vec<RuleRow> {
+async fn rule_rows(visit: &Visit, registry: &FullRegistry, rules: Vec<Rule>, order: &[Place]) -> Vec<RuleRow> {
     let upstreams = || order.iter().map(|place| &place.health.upstream);
-    if registry.rules.is_empty() && upstreams().all(|upstream| upstream.rules.is_empty()) {
+    if rules.is_empty() && upstreams().all(|upstream| upstream.rules.is_empty()) {
         return Vec::new();
     }
     let filter =
         TrafficFilter { registry_id: Some(registry.common.id), ..TrafficFilter::since(visit.clock.before(7 * DAY)) };
     let refusals =
         visit.api.call(v1::SHOW_REFUSALS.fields(&filter)).await.map(|refusals| refusals.rules).unwrap_or_default();
-    let of_registry = |rule: &Rule| {
-        let text = Some(format!("{REFUSED_BY_REGISTRY}{rule}"));
+    let of_group = |rule: &Rule| {
+        let text = Some(format!("{REFUSED_BY_GROUP}{rule}"));
         let state = match rule.to_domain() {
             Ok(rule) if rule.has_ended(visit.clock.now) => "has ended",
             Ok(rule) if !rule.is_in_force(visit.clock.now) => "only warns until its date",
@@ -178,7 +181,7 @@ async fn rule_rows(visit: &Visit, registry: &FullRegistry, order: &[Place]) -> V
         let refused = refusals.iter().filter(|row| row.rule == text).map(|row| row.refused_pulls).sum();
         RuleRow { rule: rule.clone(), upstream: None, state, refused }
     };
-    let mut rows: Vec<_> = registry.rules.iter().map(of_registry).collect();
+    let mut rows: Vec<_> = rules.iter().map(of_group).collect();
     for upstream in upstreams() {
         for rule in &upstream.rules {
             let text = Some(rule.to_string());
@@ -202,7 +205,7 @@ async fn move_upstream(visit: Visit, Path(id): Path<u64>) -> Result {
     let position = LinkPosition { position: visit.form.parsed("position").unwrap_or_default() };
     visit.api.call(v4::MOVE_LINK.id(link).fields(&position)).await?;
     let next = match visit.form.parsed::<u32>("from") {
-        Some(from) => Fields::default().with("moved", link).with("from", from),
+        Some(from) => Fields::of("moved", link).with("from", from),
         None => Fields::default(),
     };
     Ok(Redirect::to(&next.link(&address(id))).into_response())

@@ -1,9 +1,7 @@
 //! The forms for warm-ups, which download images before a client pulls them, either once or on a schedule.
 
 use askama::Template;
-use axum::Router;
 use axum::extract::Path;
-use axum::routing::get;
 use futures::stream;
 use roadstead_api::{FullRegistry, ScheduledWarmUp, WARM_UP_HOURS_DEFAULT, WarmUpFields, WarmUpSpec, WarmedImage, v1};
 
@@ -12,12 +10,8 @@ use crate::components::{Form, ImageName, Prose, Sign};
 use crate::error::{Result, optional};
 use crate::fields::Fields;
 use crate::format;
-use crate::progress::{self};
+use crate::progress;
 use crate::visit::Visit;
-
-pub fn routes() -> Router {
-    Router::new().route("/ui/registries/{id}/warm-up", get(show).post(submit))
-}
 
 pub async fn scheduled(visit: &Visit, id: u64) -> Result<Option<ScheduledWarmUp>> {
     let warm_up = optional(visit.api.call(v1::SHOW_WARM_UP.id(id)).await)?;
@@ -48,21 +42,19 @@ struct Downloads {
 )]
 struct Finished(WarmedImage);
 
-async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
-    let registry = visit.registry(id).await?;
-    visit.check_may_change(registry.common.group_id)?;
+pub async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
+    let registry = visit.changeable_registry(id).await?;
     let warm_up = scheduled(&visit, id).await?;
     let values = match &warm_up {
-        Some(warm_up) => Fields::default()
-            .with("images", warm_up.images.join("\n"))
+        Some(warm_up) => Fields::of("images", warm_up.images.join("\n"))
             .with("platforms", warm_up.platforms.join(", "))
             .with("every_hours", warm_up.every_hours),
-        None => Fields::default().with("every_hours", WARM_UP_HOURS_DEFAULT),
+        None => Fields::of("every_hours", WARM_UP_HOURS_DEFAULT),
     };
     visit.page("Warm-up", &WarmUpPage { registry: &registry, is_scheduled: warm_up.is_some(), form: Form::new(values) })
 }
 
-async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
+pub async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
     let registry = visit.registry(id).await?;
     let error = match carry_out(&visit, id).await {
         Ok(response) => return Ok(response),

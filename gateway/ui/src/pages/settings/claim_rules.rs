@@ -4,9 +4,7 @@
 use std::collections::BTreeMap;
 
 use askama::Template;
-use axum::Router;
 use axum::extract::Path;
-use axum::routing::{get, post};
 use roadstead_api::{ClaimRule, ClaimRuleSpec, IdentityProviderKind, v1};
 
 use super::frame::{Headline, PROVIDERS};
@@ -17,13 +15,6 @@ use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format;
 use crate::visit::Visit;
-
-pub fn routes() -> Router {
-    Router::new()
-        .route("/ui/settings/providers/{id}/rules", get(show_new).post(create))
-        .route("/ui/settings/claim-rules/{id}", get(show).post(change))
-        .route("/ui/settings/claim-rules/{id}/delete", post(delete))
-}
 
 #[derive(Template)]
 #[template(path = "settings/claim_rule.html")]
@@ -87,22 +78,22 @@ fn parse_claims(lines: &[String]) -> Result<BTreeMap<String, String>> {
     Ok(claims)
 }
 
-async fn show_new(visit: Visit, Path(provider_id): Path<u64>) -> Result {
+pub async fn show_new(visit: Visit, Path(provider_id): Path<u64>) -> Result {
     page(&visit, provider_id, None, &Form::default()).await
 }
 
-async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
+pub async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
     let rule = read(&visit, id).await?;
     let group = Groups::read(&visit).await?.path_of(&rule.group_id);
-    let values = Fields::default().with("claims", write_claims(&rule.claims).join("\n"));
+    let values = Fields::of("claims", write_claims(&rule.claims).join("\n"));
     page(&visit, rule.provider_id, Some(id), &Form::new(values.with("group_id", group).with("role", rule.role))).await
 }
 
-async fn create(visit: Visit, Path(provider_id): Path<u64>) -> Result {
+pub async fn create(visit: Visit, Path(provider_id): Path<u64>) -> Result {
     save(&visit, provider_id, None).await
 }
 
-async fn change(visit: Visit, Path(id): Path<u64>) -> Result {
+pub async fn change(visit: Visit, Path(id): Path<u64>) -> Result {
     save(&visit, read(&visit, id).await?.provider_id, Some(id)).await
 }
 
@@ -122,7 +113,7 @@ async fn send(visit: &Visit, provider_id: u64, id: Option<u64>) -> Result<ClaimR
     }
 }
 
-async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
+pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     let rule = read(&visit, id).await?;
     let back = providers::address(rule.provider_id);
     let claims = format::list(&write_claims(&rule.claims));
@@ -131,11 +122,8 @@ async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
         format!("Tokens with {claims} are then refused, unless another rule accepts them."),
         &back,
     );
-    if let Some(page) = visit.ask(question)? {
-        return Ok(page);
-    }
-    visit.api.call(v1::DELETE_CLAIM_RULE.id(id)).await?;
-    visit.done(&back, format!("The rule for {claims} is deleted."))
+    let notice = format!("The rule for {claims} is deleted.");
+    visit.ask_and_call(question, v1::DELETE_CLAIM_RULE.id(id), &back, &notice).await
 }
 
 #[cfg(test)]

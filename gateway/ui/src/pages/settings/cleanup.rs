@@ -2,8 +2,6 @@
 //! last run.
 
 use askama::Template;
-use axum::Router;
-use axum::routing::{get, post};
 use roadstead_api::{CleanupPolicy, CleanupPolicySpec, Group, GroupName, v4};
 use roadstead_proto::configuration::cleanup_policy::CleanupSettings;
 
@@ -17,10 +15,6 @@ use crate::visit::Visit;
 const KEEP: &str = "keep_n_days_after_download";
 const CADENCES: &[(u16, &str)] =
     &[(1, "every day"), (7, "every 7 days"), (14, "every 14 days"), (30, "every 30 days"), (90, "every 90 days")];
-
-pub fn routes() -> Router {
-    Router::new().route(CLEANUP.path, get(show).post(save)).route("/ui/settings/cleanup/delete", post(delete))
-}
 
 #[derive(Template)]
 #[template(path = "settings/cleanup.html")]
@@ -46,23 +40,19 @@ async fn read_policy(visit: &Visit, group: &Group) -> Result<Option<CleanupPolic
 }
 
 fn address(group: &Group) -> String {
-    Fields::default().with("group", &group.path).link(CLEANUP.path)
+    Fields::of("group", &group.path).link(CLEANUP.path)
 }
 
-async fn show(visit: Visit) -> Result {
+pub async fn show(visit: Visit) -> Result {
     let group = read_group(&visit).await?;
     let policy = read_policy(&visit, &group).await?;
     let defaults = CleanupSettings::default();
     let values = match &policy {
-        Some(policy) => Fields::default()
-            .with("enabled", policy.enabled)
+        Some(policy) => Fields::of("enabled", policy.enabled)
             .with(KEEP, policy.keep_n_days_after_download)
             .with("cadence", policy.cadence)
             .with("notify_on_success", policy.notify_on_success),
-        None => Fields::default()
-            .with("enabled", true)
-            .with(KEEP, defaults.keep.days())
-            .with("cadence", defaults.cadence.days()),
+        None => Fields::of("enabled", true).with(KEEP, defaults.keep.days()).with("cadence", defaults.cadence.days()),
     };
     page(&visit, &group, policy, &Form::new(values))
 }
@@ -87,7 +77,7 @@ fn headline(group: &str, policy: Option<&CleanupPolicy>, clock: &LocalClock) -> 
     }
 }
 
-async fn save(visit: Visit) -> Result {
+pub async fn save(visit: Visit) -> Result {
     let group = read_group(&visit).await?;
     let policy = read_policy(&visit, &group).await?;
     let form = &visit.form;
@@ -106,7 +96,7 @@ async fn save(visit: Visit) -> Result {
     }
 }
 
-async fn delete(visit: Visit) -> Result {
+pub async fn delete(visit: Visit) -> Result {
     let group = read_group(&visit).await?;
     let question = Question::new(
         "Delete the cleanup policy?",
@@ -116,9 +106,6 @@ async fn delete(visit: Visit) -> Result {
         ),
         address(&group),
     );
-    if let Some(page) = visit.ask(question)? {
-        return Ok(page);
-    }
-    visit.api.call(v4::DELETE_CLEANUP_POLICY.id(GroupName::Id(group.id))).await?;
-    visit.done(&address(&group), "The cleanup policy is deleted.")
+    let notice = "The cleanup policy is deleted.";
+    visit.ask_and_call(question, v4::DELETE_CLEANUP_POLICY.id(GroupName::Id(group.id)), &address(&group), notice).await
 }

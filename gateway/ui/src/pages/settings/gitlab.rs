@@ -2,25 +2,14 @@
 //! group and a role.
 
 use askama::Template;
-use axum::Router;
-use axum::routing::{get, post};
 use roadstead_api::{GitLab, GitLabChange, GitLabSpec, ProjectRule, v1};
 
 use super::frame::{GITLAB, Headline};
 use super::group_and_role_fields::{Groups, ROLES, group_and_role};
 use crate::components::{Command, Form, Pager, Question};
 use crate::error::{PageError, RULES_CONFLICT, Result, optional};
-use crate::fields::Fields;
 use crate::format::counted;
 use crate::visit::Visit;
-
-pub fn routes() -> Router {
-    Router::new()
-        .route(GITLAB.path, get(show).post(set_url))
-        .route("/ui/settings/gitlab/delete", post(delete))
-        .route("/ui/settings/gitlab/rules", get(show).post(set_rule))
-        .route("/ui/settings/gitlab/rules/delete", post(delete_rule))
-}
 
 #[derive(Template)]
 #[template(path = "settings/gitlab.html")]
@@ -47,8 +36,8 @@ async fn write(visit: &Visit, change: &GitLabChange, notice: &str) -> Result {
     }
 }
 
-async fn show(visit: Visit) -> Result {
-    page(&visit, Form::new(Fields::default())).await
+pub async fn show(visit: Visit) -> Result {
+    page(&visit, Form::default()).await
 }
 
 async fn page(visit: &Visit, mut form: Form) -> Result {
@@ -86,7 +75,7 @@ fn headline(url: Option<&str>, rules: u64) -> Headline {
     )
 }
 
-async fn set_url(visit: Visit) -> Result {
+pub async fn set_url(visit: Visit) -> Result {
     let stored = optional(read(&visit).await)?;
     let (rules, if_updated_at) = stored.map(|stored| (stored.settings.rules, stored.if_updated_at)).unwrap_or_default();
     let settings = GitLabSpec { url: visit.form.text("url").to_owned(), rules };
@@ -96,7 +85,7 @@ async fn set_url(visit: Visit) -> Result {
     }
 }
 
-async fn set_rule(visit: Visit) -> Result {
+pub async fn set_rule(visit: Visit) -> Result {
     let (group_id, role) = group_and_role(&visit)?;
     let project = visit.form.text("project");
     let rule = ProjectRule { project: project.to_owned(), group_id, role };
@@ -117,7 +106,7 @@ async fn set_rule(visit: Visit) -> Result {
     page(&visit, Form::refused(&visit.form, error)?).await
 }
 
-async fn delete_rule(visit: Visit) -> Result {
+pub async fn delete_rule(visit: Visit) -> Result {
     let mut instance = read(&visit).await?;
     let project = visit.form.text("project");
     let rules = &mut instance.settings.rules;
@@ -134,7 +123,7 @@ async fn delete_rule(visit: Visit) -> Result {
     write(&visit, &instance, &format!("The rule for {project} is deleted.")).await
 }
 
-async fn delete(visit: Visit) -> Result {
+pub async fn delete(visit: Visit) -> Result {
     let GitLabSpec { url, rules } = read(&visit).await?.settings;
     let question = Question {
         typed: (!rules.is_empty()).then(|| "GitLab".to_owned()),
@@ -153,11 +142,8 @@ async fn delete(visit: Visit) -> Result {
         )
         .cancel_label("Keep accepting them")
     };
-    if let Some(page) = visit.ask(question)? {
-        return Ok(page);
-    }
-    visit.api.call(v1::DELETE_GITLAB).await?;
-    visit.done(GITLAB.path, format!("Job tokens of {url} are no longer accepted."))
+    let notice = format!("Job tokens of {url} are no longer accepted.");
+    visit.ask_and_call(question, v1::DELETE_GITLAB, GITLAB.path, &notice).await
 }
 
 #[cfg(test)]

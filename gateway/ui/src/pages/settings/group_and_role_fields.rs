@@ -17,8 +17,7 @@ pub fn group_and_role(visit: &Visit) -> Result<(GroupName, Role)> {
     let group =
         visit.form.optional("group_id").map_or(GroupName::Id(visit.caller.group_id), |text| text.as_str().into());
     let Some(name) = visit.form.optional("role") else { return Ok((group, Role::Reader)) };
-    let role = Role::ALL.iter().find(|role| role.name() == name);
-    Ok((group, *role.ok_or_else(|| PageError::field("role", "must be reader, maintainer or admin"))?))
+    Ok((group, name.parse().map_err(|()| PageError::field("role", "must be reader, maintainer or admin"))?))
 }
 
 /// The groups that the visitor sees, by ID.

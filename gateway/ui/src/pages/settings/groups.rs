@@ -1,9 +1,7 @@
 //! The list of groups; creating and deleting one.
 
 use askama::Template;
-use axum::Router;
 use axum::extract::Path;
-use axum::routing::{get, post};
 use roadstead_api::{Group, GroupName, GroupSpec, RegistryFields, Token, v1, v4};
 
 use super::frame::{GROUPS, Headline};
@@ -13,10 +11,6 @@ use crate::components::{Form, Pager, Question};
 use crate::error::{PageError, Result};
 use crate::format::{self, counted};
 use crate::visit::Visit;
-
-pub fn routes() -> Router {
-    Router::new().route(GROUPS.path, get(show).post(create)).route("/ui/settings/groups/{id}/delete", post(delete))
-}
 
 #[derive(Template)]
 #[template(path = "settings/groups.html")]
@@ -36,7 +30,7 @@ struct GroupRow<'a> {
     may_delete: bool,
 }
 
-async fn show(visit: Visit) -> Result {
+pub async fn show(visit: Visit) -> Result {
     list(&visit, &Form::default()).await
 }
 
@@ -81,7 +75,7 @@ fn headline(groups: &[Group], total: usize, own: Option<String>) -> Headline {
     }
 }
 
-async fn create(visit: Visit) -> Result {
+pub async fn create(visit: Visit) -> Result {
     let fields = GroupSpec { path: visit.form.text("path").to_owned() };
     let Group { id, path, .. } = match visit.api.call(v1::CREATE_GROUP.fields(&fields)).await {
         Ok(group) => group,
@@ -99,7 +93,7 @@ async fn create(visit: Visit) -> Result {
     }
 }
 
-async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
+pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     visit.check_admin()?;
     let group = visit.api.call(v1::SHOW_GROUP.id(GroupName::Id(id))).await?;
     let question = Question::new(

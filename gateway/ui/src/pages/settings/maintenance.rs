@@ -2,9 +2,7 @@
 //! collect its garbage.
 
 use askama::Template;
-use axum::Router;
 use axum::extract::Path;
-use axum::routing::{get, post};
 use roadstead_api::{Resealed, Secrets, SigningKey, v1};
 
 use super::frame::{Headline, MAINTENANCE};
@@ -12,14 +10,6 @@ use crate::components::{Pager, Question, Sign, State, Unavailable};
 use crate::error::Result;
 use crate::format::{self, counted};
 use crate::visit::Visit;
-
-pub fn routes() -> Router {
-    Router::new()
-        .route(MAINTENANCE.path, get(show))
-        .route("/ui/settings/maintenance/signing-keys", post(add_key))
-        .route("/ui/settings/maintenance/signing-keys/{id}/retire", post(retire_key))
-        .route("/ui/settings/maintenance/reseal", post(reseal))
-}
 
 #[derive(Template)]
 #[template(path = "settings/maintenance.html")]
@@ -31,7 +21,7 @@ struct MaintenancePage<'a> {
     rows: Pager,
 }
 
-async fn show(visit: Visit) -> Result {
+pub async fn show(visit: Visit) -> Result {
     let secrets = visit.api.call(v1::SHOW_SECRETS).await?;
     let keys = visit.api.call(v1::LIST_SIGNING_KEYS).await;
     let keys = keys.map(|keys| keys.into_iter().rev().collect::<Vec<_>>());
@@ -55,26 +45,23 @@ fn headline(secrets: &Secrets) -> Headline {
     }
 }
 
-async fn add_key(visit: Visit) -> Result {
+pub async fn add_key(visit: Visit) -> Result {
     let key = visit.api.call(v1::CREATE_SIGNING_KEY).await?;
     visit.done(MAINTENANCE.path, format!("Signing key {} is added, and signs from now on.", key.id))
 }
 
-async fn retire_key(visit: Visit, Path(id): Path<u64>) -> Result {
+pub async fn retire_key(visit: Visit, Path(id): Path<u64>) -> Result {
     let question = Question::new(
         format!("Retire signing key {id}?"),
         "The tokens that it signed remain valid for up to five minutes. Clients then sign in again. \
                       If it is the last active key, a new one replaces it.",
         MAINTENANCE.path,
     );
-    if let Some(page) = visit.ask(question)? {
-        return Ok(page);
-    }
-    visit.api.call(v1::RETIRE_SIGNING_KEY.id(id)).await?;
-    visit.done(MAINTENANCE.path, format!("Signing key {id} is retired."))
+    let notice = format!("Signing key {id} is retired.");
+    visit.ask_and_call(question, v1::RETIRE_SIGNING_KEY.id(id), MAINTENANCE.path, &notice).await
 }
 
-async fn reseal(visit: Visit) -> Result {
+pub async fn reseal(visit: Visit) -> Result {
     let Resealed { resealed, left } = visit.api.call(v1::RESEAL_SECRETS).await?;
     let next = match left {
         0 => "Once every gateway has the new key first in its key file, the old key can be removed.".to_owned(),

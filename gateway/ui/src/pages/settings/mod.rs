@@ -13,19 +13,36 @@ mod tokens;
 
 use axum::Router;
 use axum::response::Redirect;
-use axum::routing::get;
+use axum::routing::{get, post};
 
+use self::frame::{CLEANUP, GITLAB, GROUPS, MAINTENANCE, PROVIDERS, TOKENS};
 use crate::visit::Visit;
 
 pub fn routes() -> Router {
     Router::new()
-        .route("/ui/settings", get(|_: Visit| async { Redirect::to(frame::TOKENS.path) }))
-        .merge(tokens::routes())
-        .merge(groups::routes())
-        .merge(providers::routes())
-        .merge(claim_rules::routes())
-        .merge(gitlab::routes())
-        .merge(cleanup::routes())
-        .merge(maintenance::routes())
-        .merge(scrub_and_gc::routes())
+        .route("/ui/settings", get(|_: Visit| async { Redirect::to(TOKENS.path) }))
+        .route(TOKENS.path, get(tokens::show).post(tokens::create))
+        .route("/ui/settings/tokens/{id}/revoke", post(tokens::revoke))
+        .route("/ui/settings/tokens/admin", post(tokens::replace_admin))
+        .route("/ui/settings/tokens/login", post(tokens::create_login))
+        .route(GROUPS.path, get(groups::show).post(groups::create))
+        .route("/ui/settings/groups/{id}/delete", post(groups::delete))
+        .route(PROVIDERS.path, get(providers::show_all).post(providers::create))
+        .route("/ui/settings/providers/{id}", get(providers::show_one).post(providers::change))
+        .route("/ui/settings/providers/{id}/delete", post(providers::delete))
+        .route("/ui/settings/providers/{id}/rules", get(claim_rules::show_new).post(claim_rules::create))
+        .route("/ui/settings/claim-rules/{id}", get(claim_rules::show).post(claim_rules::change))
+        .route("/ui/settings/claim-rules/{id}/delete", post(claim_rules::delete))
+        .route(GITLAB.path, get(gitlab::show).post(gitlab::set_url))
+        .route("/ui/settings/gitlab/delete", post(gitlab::delete))
+        .route("/ui/settings/gitlab/rules", get(gitlab::show).post(gitlab::set_rule))
+        .route("/ui/settings/gitlab/rules/delete", post(gitlab::delete_rule))
+        .route(CLEANUP.path, get(cleanup::show).post(cleanup::save))
+        .route("/ui/settings/cleanup/delete", post(cleanup::delete))
+        .route(MAINTENANCE.path, get(maintenance::show))
+        .route("/ui/settings/maintenance/signing-keys", post(maintenance::add_key))
+        .route("/ui/settings/maintenance/signing-keys/{id}/retire", post(maintenance::retire_key))
+        .route("/ui/settings/maintenance/reseal", post(maintenance::reseal))
+        .route("/ui/settings/maintenance/gc", post(scrub_and_gc::collect_garbage))
+        .route("/ui/settings/maintenance/scrub", post(scrub_and_gc::scrub))
 }

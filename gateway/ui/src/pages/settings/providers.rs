@@ -1,11 +1,9 @@
 //! The pages that list the identity providers and show one of them, with the rules that map token claims to roles.
 
 use askama::Template;
-use axum::Router;
 use axum::extract::Path;
-use axum::routing::{get, post};
 use roadstead_api::endpoints_and_roles::Endpoint;
-use roadstead_api::{ClaimRule, IdentityProvider, IdentityProviderKind, IdentityProviderSpec, v1};
+use roadstead_api::{ClaimRule, IdentityProvider, IdentityProviderSpec, v1};
 
 use super::frame::{Headline, PROVIDERS};
 use super::group_and_role_fields::Groups;
@@ -21,13 +19,6 @@ const KINDS: &[(&str, &str)] = &[
     ("kubernetes", "Kubernetes service accounts"),
     ("generic", "Another OpenID Connect provider"),
 ];
-
-pub fn routes() -> Router {
-    Router::new()
-        .route(PROVIDERS.path, get(show_all).post(create))
-        .route("/ui/settings/providers/{id}", get(show_one).post(change))
-        .route("/ui/settings/providers/{id}/delete", post(delete))
-}
 
 pub fn address(id: u64) -> String {
     format!("{}/{id}", PROVIDERS.path)
@@ -72,8 +63,8 @@ struct ProviderPage<'a> {
     form: &'a Form,
 }
 
-async fn show_all(visit: Visit) -> Result {
-    list(&visit, &Form::new(Fields::default().with("audience", &visit.base_url))).await
+pub async fn show_all(visit: Visit) -> Result {
+    list(&visit, &Form::new(Fields::of("audience", &visit.base_url))).await
 }
 
 async fn list(visit: &Visit, form: &Form) -> Result {
@@ -107,10 +98,10 @@ fn without_rules(name: &str) -> String {
     format!("“{name}” has no claim rule, so its tokens are refused.")
 }
 
-async fn show_one(visit: Visit, Path(id): Path<u64>) -> Result {
+pub async fn show_one(visit: Visit, Path(id): Path<u64>) -> Result {
     let provider = read(&visit, id).await?;
     let IdentityProviderSpec { name, kind, issuer, audience, jwks_url } = &provider.settings;
-    let values = Fields::default().with("name", name).with("kind", kind).with("issuer", issuer);
+    let values = Fields::of("name", name).with("kind", kind).with("issuer", issuer);
     let values = values.with("audience", audience).with("jwks_url", jwks_url.as_deref().unwrap_or_default());
     one(&visit, &provider, &Form::new(values)).await
 }
@@ -138,10 +129,9 @@ async fn send(
     endpoint: Endpoint<(), IdentityProviderSpec, IdentityProvider>,
 ) -> Result<IdentityProvider> {
     let form = &visit.form;
-    let kind = IdentityProviderKind::ALL.iter().find(|kind| kind.name() == form.text("kind"));
     let fields = IdentityProviderSpec {
         name: form.text("name").to_owned(),
-        kind: *kind.ok_or_else(|| PageError::field("kind", "is unknown"))?,
+        kind: form.parsed("kind").ok_or_else(|| PageError::field("kind", "is unknown"))?,
         issuer: form.text("issuer").to_owned(),
         audience: form.text("audience").to_owned(),
         jwks_url: form.optional("jwks_url"),
@@ -149,14 +139,14 @@ async fn send(
     visit.api.call(endpoint.fields(&fields)).await
 }
 
-async fn create(visit: Visit) -> Result {
+pub async fn create(visit: Visit) -> Result {
     match send(&visit, v1::CREATE_IDENTITY_PROVIDER).await {
         Ok(provider) => visit.done(&address(provider.id), format!("“{}” is added.", provider.settings.name)),
         Err(error) => list(&visit, &Form::refused(&visit.form, error)?).await,
     }
 }
 
-async fn change(visit: Visit, Path(id): Path<u64>) -> Result {
+pub async fn change(visit: Visit, Path(id): Path<u64>) -> Result {
     match send(&visit, v1::REPLACE_IDENTITY_PROVIDER.id(id)).await {
         Ok(provider) => visit.done(&address(id), format!("“{}” is saved.", provider.settings.name)),
         Err(error) => {
@@ -166,7 +156,7 @@ async fn change(visit: Visit, Path(id): Path<u64>) -> Result {
     }
 }
 
-async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
+pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     let name = read(&visit, id).await?.settings.name;
     let rules = count_rules(&read_rules(&visit).await?, id);
     let question = Question {
@@ -183,15 +173,14 @@ async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
             address(id),
         )
     };
-    if let Some(page) = visit.ask(question)? {
-        return Ok(page);
-    }
-    visit.api.call(v1::DELETE_IDENTITY_PROVIDER.id(id)).await?;
-    visit.done(PROVIDERS.path, format!("“{name}” is deleted."))
+    let notice = format!("“{name}” is deleted.");
+    visit.ask_and_call(question, v1::DELETE_IDENTITY_PROVIDER.id(id), PROVIDERS.path, &notice).await
 }
 
 #[cfg(test)]
 mod tests {
+    use roadstead_api::IdentityProviderKind;
+
     use super::*;
 
     #[test]

@@ -7,8 +7,6 @@
 use std::time::Duration;
 
 use askama::Template;
-use axum::Router;
-use axum::routing::post;
 use futures::stream;
 use roadstead_api::{DamagedObject, Garbage, GarbageFields, Scrub, v1};
 use serde::de::DeserializeOwned;
@@ -26,12 +24,6 @@ const DAMAGED_SHOWN_MAX: usize = 50;
 /// even if the work takes hours.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-
-pub fn routes() -> Router {
-    Router::new()
-        .route("/ui/settings/maintenance/gc", post(collect_garbage))
-        .route("/ui/settings/maintenance/scrub", post(scrub))
-}
 
 #[derive(Template)]
 #[template(ext = "html", source = r#"<div class="reports">{{ first }}<!--progress--></div>"#)]
@@ -66,7 +58,7 @@ impl Report {
     }
 }
 
-async fn collect_garbage(visit: Visit) -> Result {
+pub async fn collect_garbage(visit: Visit) -> Result {
     let is_dry_run = visit.form.has("dry_run");
     let lines = visit.api.lines(v1::COLLECT_GARBAGE.fields(&GarbageFields { dry_run: Some(is_dry_run) })).await?;
     follow(&visit, "The garbage collection is running.", lines, move |line: Garbage| garbage_report(&line, is_dry_run))
@@ -102,7 +94,7 @@ fn garbage_report(garbage: &Garbage, is_dry_run: bool) -> Report {
     Report::ended(text, detail.join(" "))
 }
 
-async fn scrub(visit: Visit) -> Result {
+pub async fn scrub(visit: Visit) -> Result {
     let lines = visit.api.lines(v1::SCRUB).await?;
     let mut damaged = Vec::new();
     follow(&visit, "The verification is running.", lines, move |line: Scrub| {

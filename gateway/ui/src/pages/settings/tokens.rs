@@ -2,9 +2,8 @@
 //! to the form that creates it.
 
 use askama::Template;
+use axum::Extension;
 use axum::extract::Path;
-use axum::routing::{get, post};
-use axum::{Extension, Router};
 use http::header::SET_COOKIE;
 use roadstead_api::{GroupName, GroupQuery, NewToken, Token, TokenSpec, v1};
 use roadstead_gateway::Backend;
@@ -25,14 +24,6 @@ use crate::visit::Visit;
 
 const DAYS_DEFAULT: u32 = 90;
 const WARNING_DAYS: u32 = 14;
-
-pub fn routes() -> Router {
-    Router::new()
-        .route(TOKENS.path, get(show).post(create))
-        .route("/ui/settings/tokens/{id}/revoke", post(revoke))
-        .route("/ui/settings/tokens/admin", post(replace_admin))
-        .route("/ui/settings/tokens/login", post(create_login))
-}
 
 #[derive(Template)]
 #[template(path = "settings/tokens.html")]
@@ -81,12 +72,12 @@ struct TokenValuePage {
     pull: Option<Command>,
 }
 
-async fn show(visit: Visit) -> Result {
+pub async fn show(visit: Visit) -> Result {
     if !visit.is_admin() {
         let group = Groups::read(&visit).await?.path(&visit.caller.group_id);
         return TOKENS.page(&visit, &OwnTokenPage { visit: &visit, group });
     }
-    let values = Fields::default().with("days", DAYS_DEFAULT).with("group_id", visit.query.text("group"));
+    let values = Fields::of("days", DAYS_DEFAULT).with("group_id", visit.query.text("group"));
     list(&visit, &Form::new(values)).await
 }
 
@@ -138,7 +129,7 @@ fn value_page(visit: &Visit, headline: Headline, value: &str) -> Result {
     TOKENS.page(visit, &TokenValuePage { headline, value: Command::new(value), login, pull })
 }
 
-async fn create(visit: Visit) -> Result {
+pub async fn create(visit: Visit) -> Result {
     let NewToken { common: token, token: value } = match send(&visit).await {
         Ok(created) => created,
         Err(error) => return list(&visit, &Form::refused(&visit.form, error)?).await,
@@ -167,13 +158,13 @@ async fn send(visit: &Visit) -> Result<NewToken> {
     visit.api.call(v1::CREATE_TOKEN.fields(&fields)).await
 }
 
-async fn create_login(visit: Visit) -> Result {
+pub async fn create_login(visit: Visit) -> Result {
     let login = visit.api.call(v1::CREATE_LOGIN_TOKEN).await?;
     let text = format!("This password is valid until {}.", visit.clock.format(timestamp(&login.expires_at), "%H:%M"));
     value_page(&visit, Headline::new(text, "It pulls what you may pull, and changes nothing."), &login.token)
 }
 
-async fn revoke(visit: Visit, Path(id): Path<u64>) -> Result {
+pub async fn revoke(visit: Visit, Path(id): Path<u64>) -> Result {
     let token = visit.api.call(v1::SHOW_TOKEN.id(id)).await?;
     let is_own = visit.caller.token_id == Some(id);
     let last_use = match &token.last_used_at {
@@ -187,14 +178,11 @@ async fn revoke(visit: Visit, Path(id): Path<u64>) -> Result {
         TOKENS.path,
     )
     .must_type(&token.name);
-    if let Some(page) = visit.ask(question)? {
-        return Ok(page);
-    }
-    visit.api.call(v1::REVOKE_TOKEN.id(id)).await?;
-    visit.done(TOKENS.path, format!("The token “{}” is revoked.", token.name))
+    let notice = format!("The token “{}” is revoked.", token.name);
+    visit.ask_and_call(question, v1::REVOKE_TOKEN.id(id), TOKENS.path, &notice).await
 }
 
-async fn replace_admin(visit: Visit, Extension(backend): Extension<Backend>) -> Result {
+pub async fn replace_admin(visit: Visit, Extension(backend): Extension<Backend>) -> Result {
     visit.check_admin()?;
     let question = Question::new(
         "Replace the admin token?",

@@ -1,24 +1,17 @@
 //! The page that adds a new or an existing upstream to a registry. An admin can also add an upstream of another group.
 
 use askama::Template;
-use axum::Router;
 use axum::extract::Path;
-use axum::routing::{get, post};
 use roadstead_api::{
-    DUPLICATE_UPSTREAM, FullRegistry, GroupName, HostConflict, KNOWN_REGISTRIES, KnownRegistry, v1, v4,
+    DUPLICATE_UPSTREAM, FullRegistry, GroupName, KNOWN_REGISTRIES, KnownRegistry, pulls_changed_by, v1, v4,
 };
 
 use super::connection_test::{TestResult, test_saved};
 use super::settings;
-use crate::components::Form;
+use crate::components::{Form, Question};
 use crate::error::{PageError, Result};
+use crate::format::sentence;
 use crate::visit::Visit;
-
-pub fn routes() -> Router {
-    Router::new()
-        .route("/ui/registries/{id}/add", get(show).post(submit))
-        .route("/ui/registries/{id}/share", post(share))
-}
 
 #[derive(Template)]
 #[template(path = "upstreams/add.html")]
@@ -34,7 +27,7 @@ struct AddUpstream<'a> {
     opens_shared: bool,
 }
 
-async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
+pub async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
     let values = KnownRegistry::find(visit.query.text("kind")).map_or_else(settings::defaults, settings::defaults_of);
     render(&visit, &visit.registry(id).await?, Form::new(values), TestResult::default()).await
 }
@@ -66,7 +59,7 @@ async fn render(visit: &Visit, registry: &FullRegistry, form: Form, test: TestRe
     visit.page("New upstream", &page)
 }
 
-async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
+pub async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
     let registry = visit.registry(id).await?;
     let form = &visit.form;
     if form.text("action") != "force" {
@@ -91,18 +84,13 @@ async fn create(visit: &Visit, registry: &FullRegistry) -> Result<String> {
     let fields = settings::fields(&visit.form, None)?;
     let registry_id = registry.common.id;
     let all = visit.upstreams().await?;
-    let mut note = String::new();
-    if let Some(HostConflict { host, upstream, is_never_asked }) = fields.host_conflict(registry, &all) {
-        let name = &upstream.common.name;
-        note = format!(
-            " “{name}” gets the names that begin with {host}/. To pull them with an account, enter it on the page of “{name}”."
-        );
-        if is_never_asked {
-            return Err(PageError::field(
-                "url",
-                format!("this upstream would never be asked:{}", note.trim_end_matches('.')),
-            ));
-        }
+    // An upstream that owns names says itself which pulls change.
+    let new = fields.naming().filter(|new| new.owns.patterns().is_empty() && !visit.form.has("changes_pulls"));
+    if let Some(change) = new.and_then(|new| pulls_changed_by(&new, registry, &all)) {
+        return Err(PageError::field(
+            "changes_pulls",
+            format!("{change}. Confirm that, or ask it only for names with its host"),
+        ));
     }
     let duplicate = match visit.api.call(v1::CREATE_UPSTREAM.id(registry_id).fields(&fields)).await {
         Err(error) if error.message.contains(DUPLICATE_UPSTREAM) => error,
@@ -111,7 +99,7 @@ async fn create(visit: &Visit, registry: &FullRegistry) -> Result<String> {
             if visit.form.text("action") == "force" {
                 test_saved(visit, created.id).await;
             }
-            return Ok(format!("“{}” was added, and is asked last.{note}", created.name));
+            return Ok(format!("“{}” was added, and is asked last.", created.name));
         }
     };
     let existing = fields.duplicate_in(&all, registry.common.group_id).ok_or(duplicate)?;
@@ -127,11 +115,19 @@ async fn create(visit: &Visit, registry: &FullRegistry) -> Result<String> {
     if registry.link_to(upstream_id).is_none() {
         visit.link_upstream(registry_id, upstream_id).await?;
     }
-    Ok(format!("The group already has this upstream as “{name}”. The registry uses that one, with its cache.{note}"))
+    Ok(format!("The group already has this upstream as “{name}”. The registry uses that one, with its cache."))
 }
 
-async fn share(visit: Visit, Path(registry_id): Path<u64>) -> Result {
+pub async fn share(visit: Visit, Path(registry_id): Path<u64>) -> Result {
     let upstream_id = visit.form.parsed("upstream_id").ok_or_else(PageError::not_found)?;
+    let (new, registry, all) =
+        (visit.upstream(upstream_id).await?, visit.registry(registry_id).await?, visit.upstreams().await?);
+    if let Some(change) = new.naming().and_then(|new| pulls_changed_by(&new, &registry, &all)) {
+        let question = Question::new("Add the upstream?", sentence(&change), format!("/ui/registries/{registry_id}"));
+        if let Some(page) = visit.ask(question.cancel_label("Cancel"))? {
+            return Ok(page);
+        }
+    }
     visit.link_upstream(registry_id, upstream_id).await?;
     visit.done(&format!("/ui/registries/{registry_id}"), "The upstream was added, and is asked last.")
 }

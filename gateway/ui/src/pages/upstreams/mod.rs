@@ -10,7 +10,7 @@ mod settings;
 use askama::Template;
 use axum::Router;
 use axum::extract::Path;
-use axum::routing::get;
+use axum::routing::{get, post};
 use roadstead_api::{FullRegistry, FullUpstream, v1, v4};
 
 use self::connection_test::{TestResult, test_saved};
@@ -27,9 +27,13 @@ pub fn routes() -> Router {
     Router::new()
         .route("/ui/upstreams", get(list))
         .route("/ui/upstreams/{id}", get(show).post(submit))
-        .merge(add::routes())
-        .merge(rules::routes())
-        .merge(remove::routes())
+        .route("/ui/registries/{id}/add", get(add::show).post(add::submit))
+        .route("/ui/registries/{id}/share", post(add::share))
+        .route("/ui/upstreams/{id}/rules", post(rules::add))
+        .route("/ui/upstreams/{id}/rules/delete", post(rules::delete))
+        .route("/ui/upstreams/{id}/remove", post(remove::remove))
+        .route("/ui/upstreams/{id}/purge", post(remove::purge))
+        .route("/ui/upstreams/{id}/delete", post(remove::delete))
 }
 
 fn address(id: u64) -> String {

@@ -32,11 +32,3 @@ impl PullLimitSection {
         Some(Self { left, accounts })
     }
 }
-
-fn account_name(account: &ManifestDownloads) -> &str {
-    match (&account.principal, account.group_id) {
-        (Some(principal), _) => principal,
-        (None, Some(_)) => "other accounts",
-        (None, None) => "other groups",
-    }
-}

@@ -1,8 +1,6 @@
 //! Removes an upstream from a registry, purges its cache, or deletes it.
 
-use axum::Router;
 use axum::extract::Path;
-use axum::routing::post;
 use roadstead_api::{GroupName, StorageQuery, Upstream, v1, v4};
 
 use super::address;
@@ -11,18 +9,10 @@ use crate::error::{PageError, Result};
 use crate::format;
 use crate::visit::Visit;
 
-pub fn routes() -> Router {
-    Router::new()
-        .route("/ui/upstreams/{id}/remove", post(remove))
-        .route("/ui/upstreams/{id}/purge", post(purge))
-        .route("/ui/upstreams/{id}/delete", post(delete))
-}
-
-async fn remove(visit: Visit, Path(id): Path<u64>) -> Result {
+pub async fn remove(visit: Visit, Path(id): Path<u64>) -> Result {
     let upstream = visit.upstream(id).await?;
     let name = &upstream.common.name;
-    let registry = visit.registry(visit.form.parsed("registry").ok_or_else(PageError::not_found)?).await?;
-    visit.check_may_change(registry.common.group_id)?;
+    let registry = visit.changeable_registry(visit.form.parsed("registry").ok_or_else(PageError::not_found)?).await?;
     let link = registry.link_to(id).ok_or_else(PageError::not_found)?;
     let undo = if visit.is_foreign(&upstream) {
         "It belongs to another group, so only an admin can add it again."
@@ -35,11 +25,10 @@ async fn remove(visit: Visit, Path(id): Path<u64>) -> Result {
         address(id),
     )
     .must_type(name);
-    if let Some(page) = visit.ask(question)? {
-        return Ok(page);
-    }
-    visit.api.call(v4::DELETE_LINK.id(link.id)).await?;
-    visit.done(&format!("/ui/registries/{}", registry.common.id), format!("“{name}” was removed."))
+    let notice = format!("“{name}” was removed.");
+    visit
+        .ask_and_call(question, v4::DELETE_LINK.id(link.id), &format!("/ui/registries/{}", registry.common.id), &notice)
+        .await
 }
 
 /// Reads an upstream, and fails unless the visitor may change it. Also returns a warning if registries of other groups
@@ -55,7 +44,7 @@ async fn changeable(visit: &Visit, id: u64) -> Result<(Upstream, &'static str)> 
     Ok((upstream.common, warning))
 }
 
-async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
+pub async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
     let (upstream, others) = changeable(&visit, id).await?;
     let query = StorageQuery { group_id: Some(GroupName::Id(upstream.group_id)), group_by: None };
     let storage = visit.api.call(v1::SHOW_STORAGE.fields(&query)).await;
@@ -68,14 +57,11 @@ async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
         address(id),
     )
     .cancel_label("Keep them");
-    if let Some(page) = visit.ask(question)? {
-        return Ok(page);
-    }
-    visit.api.call(v4::PURGE_UPSTREAM.id(id)).await?;
-    visit.done(&address(id), format!("The images of “{}” were purged.", upstream.name))
+    let notice = format!("The images of “{}” were purged.", upstream.name);
+    visit.ask_and_call(question, v4::PURGE_UPSTREAM.id(id), &address(id), &notice).await
 }
 
-async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
+pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     let (upstream, others) = changeable(&visit, id).await?;
     let question = Question::new(
         format!("Delete “{}”?", upstream.name),
@@ -84,9 +70,6 @@ async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
         ),
         address(id),
     ).must_type(&upstream.name);
-    if let Some(page) = visit.ask(question)? {
-        return Ok(page);
-    }
-    visit.api.call(v4::DELETE_UPSTREAM.id(id)).await?;
-    visit.done("/ui/upstreams", format!("“{}” was deleted.", upstream.name))
+    let notice = format!("“{}” was deleted.", upstream.name);
+    visit.ask_and_call(question, v4::DELETE_UPSTREAM.id(id), "/ui/upstreams", &notice).await
 }

@@ -1,8 +1,6 @@
 //! Adds and deletes the rules of an upstream.
 
-use axum::Router;
 use axum::extract::Path;
-use axum::routing::post;
 use roadstead_api::{Effect, FullUpstream, MIRRORS_GO_PAST, Rule, RuleList, RuleTrialQuery, v1};
 use roadstead_proto::configuration::rule as domain;
 
@@ -12,10 +10,6 @@ use crate::error::{PageError, RULES_CONFLICT, Result};
 use crate::format::{counted, sentence};
 use crate::pages::rule_form;
 use crate::visit::Visit;
-
-pub fn routes() -> Router {
-    Router::new().route("/ui/upstreams/{id}/rules", post(add)).route("/ui/upstreams/{id}/rules/delete", post(delete))
-}
 
 /// The columns of a rule in a table.
 pub struct RuleText {
@@ -46,7 +40,7 @@ impl RuleText {
     }
 }
 
-async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
+pub async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
     let upstream = visit.upstream(id).await?;
     visit.check_may_change(upstream.common.group_id)?;
     let form = &visit.form;
@@ -96,7 +90,7 @@ async fn consequence(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> Str
     )
 }
 
-async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
+pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     let upstream = visit.upstream(id).await?;
     visit.check_may_change(upstream.common.group_id)?;
     let rule = visit.form.text("rule");

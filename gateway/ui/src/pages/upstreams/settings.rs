@@ -1,9 +1,7 @@
 //! Converts an upstream to the values of its form, and a submitted form to the fields of an API request. Does no I/O.
 
-use roadstead_api::spec::{Field, FieldKind, upstream_settings};
-use roadstead_api::{
-    AuthFields, AuthMethod, ConnectionFields, FullUpstream, KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec,
-};
+use roadstead_api::spec::{Field, FieldKind, plain_upstream_settings};
+use roadstead_api::{AuthFields, ConnectionFields, FullUpstream, KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::time::{DAY, HOUR};
 use serde_json::{Map, Value, json};
@@ -35,30 +33,23 @@ const MAIN_SETTINGS: [&str; 3] = ["cache_validity_seconds", "owns", "on_error"];
 /// The only list setting that is entered on one line with commas. Other lists have one item per line.
 const OWNS: &str = "owns";
 
-/// The upstream settings that have a form field. The allow and deny rules are left out, because the page edits them
-/// separately.
-fn settings() -> impl Iterator<Item = &'static Field> {
-    upstream_settings().filter(|field| !matches!(field.kind, FieldKind::Objects(_)))
-}
-
 /// Whether a field in the form's collapsed section "More settings" has an error.
 pub fn has_folded_error(form: &Form) -> bool {
-    let mut folded = settings().map(|field| field.name.as_str()).filter(|name| !MAIN_SETTINGS.contains(name));
+    let mut folded =
+        plain_upstream_settings().map(|field| field.name.as_str()).filter(|name| !MAIN_SETTINGS.contains(name));
     folded.any(|name| form.refuses_any(&[name]))
 }
 
 pub fn defaults() -> Fields {
-    settings().fold(Fields::default(), |values, field| values.with(&field.name, text(field, &field.default)))
+    plain_upstream_settings()
+        .fold(Fields::default(), |values, field| values.with(&field.name, text(field, &field.default)))
 }
 
 /// The initial form values for a well-known upstream registry, such as Docker Hub.
 pub fn defaults_of(known: &KnownRegistry) -> Fields {
-    let own = json!({ "auth": known.auth, "host_only": known.host_only, "hardened": known.hardened });
     let url = if known.is_cloud() { "" } else { known.url };
-    let values = Fields::default().with("kind", known.name).with("name", known.name).with("url", url);
-    settings().fold(values, |values, field| {
-        values.with(&field.name, text(field, own.get(&field.name).unwrap_or(&field.default)))
-    })
+    let values = defaults().with("kind", known.name).with("name", known.name).with("url", url);
+    values.with("auth", known.auth).with("host_only", known.host_only).with("hardened", known.hardened)
 }
 
 /// The well-known upstream registry, such as Docker Hub or Amazon ECR, that the form was filled in for.
@@ -74,7 +65,7 @@ pub fn is_cloud(form: &Form) -> bool {
 
 pub fn auth(form: &Fields) -> AuthFields {
     AuthFields {
-        auth: AuthMethod::ALL.iter().copied().find(|method| method.name() == form.text("auth")),
+        auth: form.parsed("auth"),
         auth_as: Some(form.text("auth_as").to_owned()),
         auth_file: Some(form.text("auth_file").to_owned()),
     }
@@ -82,11 +73,11 @@ pub fn auth(form: &Fields) -> AuthFields {
 
 pub fn values(upstream: &FullUpstream) -> Fields {
     let reported = json!(upstream);
-    let values = Fields::default()
-        .with("name", &upstream.common.name)
+    let values = Fields::of("name", &upstream.common.name)
         .with("url", &upstream.common.url)
         .with("username", upstream.common.username.as_deref().unwrap_or_default());
-    settings().fold(values, |values, field| values.with(&field.name, text(field, &reported[&field.name])))
+    plain_upstream_settings()
+        .fold(values, |values, field| values.with(&field.name, text(field, &reported[&field.name])))
 }
 
 fn text(field: &Field, value: &Value) -> String {
@@ -149,7 +140,7 @@ pub fn connection(form: &Fields, stored: Option<&FullUpstream>) -> ConnectionFie
 pub fn fields(form: &Fields, stored: Option<&FullUpstream>) -> Result<UpstreamSpec> {
     let reported = json!(stored);
     let mut changes = Map::new();
-    for field in settings() {
+    for field in plain_upstream_settings() {
         let name = &field.name;
         let value = match &field.kind {
             FieldKind::Bool => json!(form.has(name)),
@@ -185,7 +176,7 @@ mod tests {
             include_str!("../../../templates/upstreams/fields.html"),
             include_str!("../../../templates/upstreams/main_fields.html")
         );
-        for field in settings() {
+        for field in plain_upstream_settings() {
             assert!(template.contains(&format!("(\"{}\", ", field.name)), "fields.html lacks {}", field.name);
         }
     }

@@ -10,10 +10,10 @@ use roadstead_base::http_exchange::ExchangeError;
 use roadstead_base::limits::concurrency::{Requester, Requesters, SourceLimits, SourceSlot};
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::upstream::SourceId;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use url::Url;
 
-use crate::error::UpstreamFault;
+use crate::error::{Result, UpstreamFault};
 use crate::protocol::concurrency_limits::QUEUE_TIMEOUT;
 use crate::protocol::host_in_errors::host_of;
 
@@ -154,17 +154,14 @@ impl Deadline {
     ///
     /// # Errors
     /// [`Self::over`] after the deadline.
-    pub fn limit<'a, T>(
-        &'a self,
-        work: impl Future<Output = T> + 'a,
-    ) -> impl Future<Output = Result<T, UpstreamFault>> + 'a {
+    pub fn limit<'a, T>(&'a self, work: impl Future<Output = T> + 'a) -> impl Future<Output = Result<T>> + 'a {
         // Boxed outside of the `async` block, which would otherwise reserve space for the future twice. Thousands of
         // requests may wait.
         let mut work = Box::pin(work);
         async move {
             loop {
                 // The deadline may move while this timer runs, so it is checked again when the timer fires.
-                match tokio::time::timeout(self.remaining(), &mut work).await {
+                match timeout(self.remaining(), &mut work).await {
                     Ok(result) => return Ok(result),
                     Err(_) if self.remaining().is_zero() => return Err(self.over()),
                     Err(_) => {}
@@ -178,7 +175,7 @@ impl Deadline {
     ///
     /// # Errors
     /// [`UpstreamFault::QueueFull`] if that takes too long.
-    pub(crate) async fn turn(&self, requests: &SourceLimits, source: &SourceId) -> Result<SourceSlot, UpstreamFault> {
+    pub(crate) async fn turn(&self, requests: &SourceLimits, source: &SourceId) -> Result<SourceSlot> {
         self.queue(|requester| requests.take(requester, source)).await
     }
 
@@ -187,17 +184,14 @@ impl Deadline {
     ///
     /// # Errors
     /// [`UpstreamFault::QueueFull`] if that takes too long.
-    pub(crate) async fn queue<P, F: Future<Output = P>>(
-        &self,
-        take: impl Fn(Requester) -> F,
-    ) -> Result<P, UpstreamFault> {
+    pub(crate) async fn queue<P, F: Future<Output = P>>(&self, take: impl Fn(Requester) -> F) -> Result<P> {
         let left = {
             let mut queued = self.queued.lock();
             queued.since = Some(Instant::now());
             QUEUE_TIMEOUT.saturating_sub(queued.past)
         };
         let _guard = QueuedGuard(self);
-        tokio::time::timeout(left, self.requesters.first(take)).await.map_err(|_| UpstreamFault::QueueFull)
+        timeout(left, self.requesters.first(take)).await.map_err(|_| UpstreamFault::QueueFull)
     }
 }
 

@@ -87,12 +87,10 @@ pub(crate) fn text(status: StatusCode, text: String) -> Response<Body> {
 }
 
 fn json_body(status: StatusCode, value: &impl Serialize) -> Response<Body> {
-    let json = match serde_json::to_vec_pretty(value) {
-        Ok(json) => json,
+    let mut response = match serde_json::to_string_pretty(value) {
+        Ok(json) => text(status, json),
         Err(error) => return text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };
-    let mut response = Response::new(Full::new(Bytes::from(json)).boxed_unsync());
-    *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }

@@ -67,8 +67,8 @@ impl Wire {
         Pin::new(&mut self.get_mut().stream)
     }
 
-    fn refuse_when_reset<T>(&self) -> Option<Poll<io::Result<T>>> {
-        (self.connection.end() == RESET_NOW).then(|| Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())))
+    fn refuse_when_reset(&self) -> io::Result<()> {
+        if self.connection.end() == RESET_NOW { Err(io::ErrorKind::ConnectionReset.into()) } else { Ok(()) }
     }
 }
 
@@ -80,9 +80,7 @@ impl AsyncRead for Wire {
 
 impl AsyncWrite for Wire {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        if let Some(refused) = self.refuse_when_reset() {
-            return refused;
-        }
+        self.refuse_when_reset()?;
         self.stream().poll_write(cx, buf)
     }
 
@@ -91,9 +89,7 @@ impl AsyncWrite for Wire {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if let Some(refused) = self.refuse_when_reset() {
-            return refused;
-        }
+        self.refuse_when_reset()?;
         self.stream().poll_write_vectored(cx, bufs)
     }
 

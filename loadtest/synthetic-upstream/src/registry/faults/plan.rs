@@ -125,13 +125,6 @@ impl ActiveFaults {
         self.faults.lock().push((fault, 0));
     }
 
-    #[cfg(test)]
-    fn plan(&self, kind: Kind, repository: Option<&str>, reference: Option<&str>) -> Plan {
-        let mut plan = Plan::default();
-        self.add_to(&mut plan, kind, repository, reference);
-        plan
-    }
-
     /// Adds the effects of the faults that apply to this request to `plan`. Each matching fault counts the request, for
     /// its `skip` and `times`.
     pub(crate) fn add_to(&self, plan: &mut Plan, kind: Kind, repository: Option<&str>, reference: Option<&str>) {
@@ -150,6 +143,14 @@ impl ActiveFaults {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl ActiveFaults {
+        fn plan(&self, kind: Kind, repository: Option<&str>, reference: Option<&str>) -> Plan {
+            let mut plan = Plan::default();
+            self.add_to(&mut plan, kind, repository, reference);
+            plan
+        }
+    }
 
     #[test]
     fn a_fault_skips_requests_and_then_affects_a_number_of_them() {

@@ -3,10 +3,10 @@
 use http::header::{HOST, WWW_AUTHENTICATE};
 use http::{HeaderMap, StatusCode};
 
+use super::caller::{Caller, after_scheme, basic};
 use super::route::Route;
 use super::token::{IssuedTokens, TokenStatus};
 use crate::registry::answer::Answer;
-use crate::registry::requests::caller::{Caller, after_scheme, basic};
 use crate::registry::{Auth, TokenAuth};
 
 /// Returns the caller, or the answer that refuses the request.
@@ -25,7 +25,7 @@ pub(crate) fn authenticate(
             let action = if matches!(route, Route::Tags { .. }) { &auth.list_action } else { "pull" };
             let access = route.repository().map(|name| format!("{name}:{action}"));
             let access = access.as_deref();
-            let error = match bearer(headers).map(|token| tokens.verify(token, access)) {
+            let error = match after_scheme(headers, "bearer").map(|token| tokens.verify(token, access)) {
                 _ if auth.refuses_blob_head && matches!(route, Route::Blob { head: true, .. }) => None,
                 Some(TokenStatus::Valid(caller)) => return Ok(caller),
                 Some(TokenStatus::Insufficient) => Some("insufficient_scope"),
@@ -44,10 +44,6 @@ pub(crate) fn authenticate(
 /// The host by which the client addresses this server.
 pub(crate) fn host(headers: &HeaderMap) -> &str {
     headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or("127.0.0.1")
-}
-
-fn bearer(headers: &HeaderMap) -> Option<&str> {
-    after_scheme(headers, "bearer")
 }
 
 fn challenge(auth: &TokenAuth, headers: &HeaderMap, scheme: &str, access: Option<&str>, error: Option<&str>) -> String {

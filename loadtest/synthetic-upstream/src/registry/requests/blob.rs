@@ -1,7 +1,8 @@
 //! Answers `GET` and `HEAD` of a blob, at the registry and at the simulated CDN that it redirects to.
 
 use http::header::{ACCEPT_RANGES, AUTHORIZATION, CONTENT_RANGE, ETAG, LOCATION, RANGE};
-use http::{HeaderMap, StatusCode};
+use http::request::Parts;
+use http::{HeaderMap, Method, StatusCode};
 
 use super::auth::host;
 use super::range::{self, RequestedRange};
@@ -59,28 +60,19 @@ pub(crate) fn redirect(
     Answer::empty(status).with(LOCATION, &location)
 }
 
-/// A request to the simulated CDN, which behaves like an object store with presigned URLs.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Presigned<'a> {
-    pub(crate) query: &'a str,
-    /// The signature that is currently valid.
-    pub(crate) signature: u64,
-    pub(crate) head: bool,
-}
-
-impl Presigned<'_> {
-    pub(crate) fn answer(self, blob: Option<&Blob>, headers: &HeaderMap, ignore_range: bool) -> Answer {
-        if headers.contains_key(AUTHORIZATION) {
-            return s3_error(StatusCode::BAD_REQUEST, "InvalidArgument", "Only one auth mechanism allowed");
-        }
-        // Like an S3 URL that is presigned for GET, the URL is refused for HEAD.
-        if self.head || self.query != format!("signature={}", self.signature) {
-            return s3_error(StatusCode::FORBIDDEN, "SignatureDoesNotMatch", "The signature does not match");
-        }
-        match blob {
-            Some(blob) => content(blob, headers, ignore_range),
-            None => s3_error(StatusCode::NOT_FOUND, "NoSuchKey", "The specified key does not exist"),
-        }
+/// Answers a request to the simulated CDN, which behaves like an object store with presigned URLs. `signature` is the
+/// one that is currently valid.
+pub(crate) fn presigned(blob: Option<&Blob>, head: &Parts, signature: u64, ignore_range: bool) -> Answer {
+    if head.headers.contains_key(AUTHORIZATION) {
+        return s3_error(StatusCode::BAD_REQUEST, "InvalidArgument", "Only one auth mechanism allowed");
+    }
+    // Like an S3 URL that is presigned for GET, the URL is refused for HEAD.
+    if head.method == Method::HEAD || head.uri.query().unwrap_or_default() != format!("signature={signature}") {
+        return s3_error(StatusCode::FORBIDDEN, "SignatureDoesNotMatch", "The signature does not match");
+    }
+    match blob {
+        Some(blob) => content(blob, &head.headers, ignore_range),
+        None => s3_error(StatusCode::NOT_FOUND, "NoSuchKey", "The specified key does not exist"),
     }
 }
 

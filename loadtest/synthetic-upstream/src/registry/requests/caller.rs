@@ -16,12 +16,9 @@ pub(crate) enum Caller {
 
 /// User name and password of a Basic header.
 pub(super) fn basic(headers: &HeaderMap) -> Option<Credentials> {
-    let (user, password) = {
-        let decoded = STANDARD.decode(after_scheme(headers, "basic")?).ok()?;
-        let text = String::from_utf8(decoded).ok()?;
-        text.split_once(':').map(|(user, password)| (user.to_owned(), password.to_owned()))?
-    };
-    Some(Credentials { user, password })
+    let text = String::from_utf8(STANDARD.decode(after_scheme(headers, "basic")?).ok()?).ok()?;
+    let (user, password) = text.split_once(':')?;
+    Some(Credentials::new(user, password))
 }
 
 pub(super) fn after_scheme<'a>(headers: &'a HeaderMap, scheme: &str) -> Option<&'a str> {

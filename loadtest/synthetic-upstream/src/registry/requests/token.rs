@@ -4,7 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use http::{HeaderMap, StatusCode};
+use http::request::Parts;
+use http::{Method, StatusCode};
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;
@@ -116,21 +117,14 @@ impl TokenParams {
     }
 }
 
-/// A request to the token endpoint.
-pub(crate) struct Request<'a> {
-    pub(crate) headers: &'a HeaderMap,
-    pub(crate) params: &'a TokenParams,
-    /// Whether the request was a `POST` with a form.
-    pub(crate) post: bool,
-}
-
 pub(crate) fn answer(
     auth: &TokenAuth,
     issued_tokens: &IssuedTokens,
-    request: Request<'_>,
+    head: &Parts,
+    params: &TokenParams,
     exists: &dyn Fn(&str) -> bool,
 ) -> Answer {
-    let Request { headers, params, post } = request;
+    let post = head.method == Method::POST;
     if let Some(status) = auth.post.filter(|_| post) {
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::METHOD_NOT_ALLOWED);
         return Answer::error(status, "UNSUPPORTED", "the token endpoint does not support POST");
@@ -138,7 +132,7 @@ pub(crate) fn answer(
     if params.service.as_deref() != Some(&auth.service) {
         return Answer::error(StatusCode::BAD_REQUEST, "UNSUPPORTED", "unknown service");
     }
-    let credentials = basic(headers).or_else(|| params.credentials().filter(|_| post));
+    let credentials = basic(&head.headers).or_else(|| params.credentials().filter(|_| post));
     let is_user = credentials.is_some() && credentials == auth.credentials;
     if !is_user && (credentials.is_some() || !auth.anonymous) {
         return Answer::refused(401);

@@ -11,15 +11,17 @@ use super::{chart, has_ending, text_file};
 
 pub(super) const OF_CHART: &str = "it belongs to a template; pass the output of `helm template` or `kustomize build`";
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Format {
     Kubernetes,
     Compose,
     GitHub,
     /// A GitLab CI pipeline. Files of no recognised format are searched in this way too.
+    #[default]
     GitLab,
 }
 
+#[derive(Default)]
 struct Search {
     format: Format,
     /// Whether the format of the file was not recognised. An `image` key may then be something other than a container
@@ -43,14 +45,7 @@ pub(super) fn mentions(root: &Node, path: &Path) -> Vec<Mention> {
         _ => Format::GitLab,
     };
     let is_unknown = format == Format::GitLab && !path.to_string_lossy().contains("gitlab-ci");
-    let mut search = Search {
-        format,
-        is_unknown,
-        seen: HashSet::new(),
-        found: Vec::new(),
-        templates: Vec::new(),
-        set_by_jobs: Vec::new(),
-    };
+    let mut search = Search { format, is_unknown, ..Search::default() };
     if root.get("include").is_some() {
         search.skip(&format!("`include` of {}", path.display()), "pass the included files too");
     }

@@ -1,13 +1,13 @@
 //! Explains how rules affect a pull: pins (which fix a tag to a digest), cooldowns (which hold back new digests) and
 //! warnings. Real pulls use the same decision functions.
 
-use roadstead_access::authorization::{Denial, Permit};
+use roadstead_access::authorization::{Candidate, Denial};
 use roadstead_api::{DecidingRule, Rule, RuleOutcome, TagDigest};
 use roadstead_base::telemetry::steps;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::rule::{Effect, time_text};
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::image::name::{Reference, Tag};
+use roadstead_proto::image::name::Tag;
 use roadstead_proto::image::tag_history::{DigestTags, SeenDigest};
 use roadstead_proto::records::story::Step;
 
@@ -24,15 +24,15 @@ pub(super) struct ByRules {
 impl ByRules {
     /// The effect of the rules on a pull by tag. `history` lists the digests that the tag has had at `upstream`, the
     /// newest first.
-    pub(super) fn of_tag(permit: &Permit, tag: &Tag, upstream: Option<UpstreamId>, history: &[SeenDigest]) -> Self {
-        let rules = permit.rules();
+    pub(super) fn of_tag(candidate: &Candidate, tag: &Tag, upstream: UpstreamId, history: &[SeenDigest]) -> Self {
+        let rules = &candidate.rules_at(upstream).cloned().unwrap_or_default();
         let chosen = rules.choose(tag, history);
         let choice = chosen.ok().flatten();
         let digest = choice.map(|choice| choice.digest);
-        let held_until = |seen: &SeenDigest| rules.held_until(tag, seen).filter(|_| Some(seen.digest) != digest);
-        let rule =
-            choice.map(|choice| choice.rule).or_else(|| rules.deciding(Effect::Cooldown, Some(tag), rules.now()));
-        let notice = permit.notice(&Reference::Tag(tag.clone()), choice.and_then(|choice| choice.notice()));
+        let held_until =
+            |seen: &SeenDigest| rules.end_of_hold(rules.cooldown(tag)?, seen).filter(|_| Some(seen.digest) != digest);
+        let rule = choice.map(|choice| choice.rule).or_else(|| rules.cooldown(tag));
+        let notice = candidate.notice(upstream, choice.and_then(|choice| choice.notice()));
         let shown = |seen: &SeenDigest| TagDigest {
             digest: seen.digest.to_string(),
             first_seen_at: seen.first_seen_at.into(),
@@ -49,7 +49,8 @@ impl ByRules {
             },
             digest,
             is_pinned: rule.is_some_and(|one| one.rule.effect == Effect::Pin),
-            denial: chosen.err().zip(upstream).map(|(held, upstream)| Denial::of_cooldown(held, upstream)),
+            denial: (candidate.denial_at(upstream).filter(|_| !history.is_empty()))
+                .or(chosen.err().map(|held| Denial::of_cooldown(held, upstream))),
             steps: choice
                 .map(|choice| steps::chosen(choice.rule, choice.digest))
                 .into_iter()
@@ -58,13 +59,20 @@ impl ByRules {
         }
     }
 
-    pub(super) fn of_digest(permit: &Permit, manifest: SeenDigest, tags: Option<&DigestTags>) -> Self {
-        let chosen = tags.map_or(Ok(None), |tags| permit.rules().choose_digest(manifest, tags));
-        let notice = permit.notice(&Reference::Digest(manifest.digest), chosen.ok().flatten());
-        let upstream = permit.registry().upstreams.first().map(|view| view.upstream.id);
+    pub(super) fn of_digest(
+        candidate: &Candidate,
+        upstream: UpstreamId,
+        manifest: SeenDigest,
+        tags: Option<&DigestTags>,
+    ) -> Self {
+        let chosen = candidate
+            .rules_at(upstream)
+            .zip(tags)
+            .map_or(Ok(None), |(rules, tags)| rules.choose_digest(manifest, tags));
+        let notice = candidate.notice(upstream, chosen.ok().flatten());
         Self {
             outcome: RuleOutcome { warning: notice.map(|notice| notice.text().to_owned()), ..RuleOutcome::default() },
-            denial: chosen.err().zip(upstream).map(|(held, upstream)| Denial::of_cooldown(held, upstream)),
+            denial: chosen.err().map(|held| Denial::of_cooldown(held, upstream)),
             ..Self::default()
         }
     }

@@ -32,7 +32,7 @@ pub(super) async fn hidden_upstreams(
     // For a digest, all upstreams of other groups stay hidden. The statistics do not record which digest was pulled, so
     // they cannot prove that the caller's group has pulled this one.
     let Some(tag) = reference.tag() else { return Ok(hidden) };
-    let today = Day::of(call.common.clock.now());
+    let today = Day::of(call.now());
     let query = StatisticsQuery {
         group: Some(registry.registry.group.0),
         image: Some(format!("{repository}:{tag}")),

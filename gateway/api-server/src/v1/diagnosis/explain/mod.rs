@@ -9,28 +9,29 @@ mod stored_images;
 use std::sync::Arc;
 
 use roadstead_access::authentication::Principal;
-use roadstead_access::authorization::{self, Denial, Permit, PermitError, PullTarget};
+use roadstead_access::authorization::{self, Candidate, Candidates, Denial, NoCandidate, Permit};
 use roadstead_api::{
     self as api, DecidingRule, ExplainedUpstream, Explanation, ExplanationQuery, Rule, Time, Verdict, v1,
 };
 use roadstead_base::telemetry::steps;
 use roadstead_cache::resolve::PullForecast;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
-use roadstead_proto::cache::entry::{ContentAccess, Freshness, TagEntry};
+use roadstead_proto::cache::entry::{ContentAccess, EntryRef, Freshness, TagEntry};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::image::namespace::{HUB, Namespace};
 use roadstead_proto::image::tag_history::SeenDigest;
-use roadstead_proto::image_reference::ImageReference;
-use roadstead_proto::metadata::query::{Consistency, ContentQuery, ContentView};
-use roadstead_proto::records::story::ANONYMOUS;
+use roadstead_proto::image_reference::{ImageReference, with_reference};
+use roadstead_proto::metadata::query::{Consistency, ContentView};
+use roadstead_proto::records::story::{ANONYMOUS, Step};
 
 use self::by_rules::ByRules;
 use self::hidden_upstreams::hidden_upstreams;
 use self::pullers::who_may_pull;
-use self::stored_images::ImageContent;
+use self::stored_images::{ImageContent, stored_content};
 use super::last_pull_and_deletion::{last_deletion, last_failure};
 use crate::call::DiagnosisCall;
 use crate::error::ApiError;
@@ -56,7 +57,7 @@ struct Findings<'a> {
     repository: &'a RepositoryName,
     reference: &'a Reference,
     /// The authorisation of the pull, with the upstreams that may be asked, or the rule that denies the pull.
-    permit: Result<Permit, Arc<Denial>>,
+    permit: Result<&'a Permit, &'a Denial>,
     /// Predicts how a pull would resolve the tag: which cached copy it would use, or which upstream it would ask. Empty
     /// for a pull by digest.
     foreseen: PullForecast,
@@ -64,6 +65,10 @@ struct Findings<'a> {
     /// The upstreams that have delivered the tag.
     tagged: Vec<(UpstreamId, TagCopy)>,
     by_rules: ByRules,
+    /// The upstream that has the image, or else the first one.
+    source: Option<UpstreamId>,
+    /// The candidate whose image a cooldown keeps, because another upstream has taken the name over.
+    previous: Option<Candidate>,
     digest: Option<Digest>,
     content: ContentView,
     image: ImageContent,
@@ -91,13 +96,12 @@ async fn explain(
     // Pulls use this gateway's in-memory copy of the configuration. Wait until that copy is as recent as the
     // configuration that this handler has just read.
     call.common.snapshots.wait_for(configuration.revision).await;
-    let snapshot = call.common.snapshots.current();
+    let snapshot = call.snapshot();
     let view = snapshot.registries.get(&registry.id).ok_or(ApiError::NotFound)?;
     // Rules match account names such as `job:platform/web`. If the parameter `team` is a bare team or project name, it
     // is converted to that form.
     let account = team.map(|team| if team.contains(':') || team == ANONYMOUS { team } else { format!("job:{team}") });
-    let (repository, explained, digests) =
-        explain_name(&call, &snapshot, view, &snapshot.locate(view, named), account.as_deref()).await?;
+    let (repository, explained, digests) = explain_name(&call, &snapshot, view, named, account.as_deref()).await?;
     let may_see = call.caller.has_role(Role::Maintainer, registry.group);
     let references: Vec<_> = digests.into_iter().map(Reference::Digest).chain([reference.clone()]).collect();
     let last_failure = if may_see { last_failure(&call, registry.id, &repository, &references).await } else { None };
@@ -125,60 +129,53 @@ async fn explain_name(
     call: &DiagnosisCall,
     snapshot: &Snapshot,
     view: &Arc<RegistryView>,
-    image: &ImageReference,
+    image: ImageReference,
     account: Option<&str>,
 ) -> Result<(RepositoryName, Explanation, Vec<Digest>), ApiError> {
-    let reference = &image.reference_or_latest();
+    let requested = image.reference_or_latest();
     let asker = Principal::Authenticated(call.caller.clone());
-    let target = PullTarget { account, ..PullTarget::of_image(view, image, reference.tag(), call.common.clock.now()) };
-    let named = view.for_host(target.namespace).unwrap_or(view);
-    let mut permit = match authorization::decide(snapshot, &asker, target, call.common.anonymous_pull.is_possible()) {
-        Ok(permit) => Ok(permit),
-        Err(PermitError::Rule(denial)) => Err(denial),
-        Err(PermitError::UnknownNamespace) if let Some(host) = &image.namespace => {
-            return Err(ApiError::field(
-                "image",
-                format!("cannot be pulled: {}", api::unknown_host(host, view.registry.id.0)),
-            ));
+    let access =
+        authorization::registry_access(snapshot, &asker, view.registry.id, false).map_err(|_| ApiError::NotFound)?;
+    let (_, request) = authorization::request_for(snapshot, view, image);
+    let candidates = match authorization::candidates(&access.with_account(account), request.clone(), call.now()) {
+        Ok(candidates) => candidates,
+        Err(NoCandidate::UnknownHost(host)) => {
+            let reason = api::unknown_host(&host, view.registry.id.0);
+            return Err(ApiError::field("image", format!("cannot be pulled: {reason}")));
         }
-        Err(_) => return Err(ApiError::NotFound),
+        Err(NoCandidate::Denied(denial)) => {
+            let official =
+                request.repository.has_one_segment() && view.search(&request.repository).upstreams.is_empty();
+            let host = request.host.as_ref().map(Namespace::as_str).or(official.then_some(HUB));
+            let at_host = host.and_then(|host| view.for_host(host, &request.repository));
+            let (named, repository) = at_host.unwrap_or((view.search(&request.repository), request.repository.clone()));
+            let findings = find(call, named, &repository, &requested, Err(&denial)).await?;
+            return Ok((repository.clone(), findings.explained(call, vec![]), Vec::new()));
+        }
     };
-    let mut repository = permit.as_ref().map_or(&image.repository, Permit::repository).clone();
-    if let Ok(word) = &permit
-        && let Some(official) = call.services.resolver.official.recorded(word, reference).await
-    {
-        repository = official.repository().clone();
-        permit = Ok(official);
+    let position = call.services.resolver.candidates.recorded(&candidates).await;
+    let mut candidate = candidates.all()[position].clone();
+    let mut steps = candidates.steps(position);
+    let mut is_previous = false;
+    loop {
+        let (permit, reference) = (&candidate.permit, candidate.reference.as_ref().unwrap_or(&requested));
+        // The explanation also lists the upstreams that their own settings leave out.
+        let host = permit.registry().upstreams.first().filter(|_| permit.registry().is_narrowed);
+        let named = host.and_then(|one| view.hosts.get(&*one.host)).unwrap_or(view.search(permit.repository()));
+        let findings = find(call, named, permit.repository(), reference, Ok((&candidates, &candidate))).await?;
+        if let Some(previous) = findings.previous.clone().filter(|_| !is_previous) {
+            steps.push(steps::taken_over(&previous.full_name()));
+            (candidate, is_previous) = (previous, true);
+            continue;
+        }
+        let mut explained = findings.explained(call, steps);
+        let replaced = candidate.replaced.as_ref();
+        explained.by_rules.replaces =
+            replaced.map(|replaced| with_reference(&replaced.original, &requested.to_string()));
+        // Failed pulls are recorded under the name that the client requested, even if a rule replaced the image.
+        let repository = if replaced.is_some() { &request.repository } else { permit.repository() };
+        return Ok((repository.clone(), explained, findings.image.digests));
     }
-    if let Some(denial) =
-        permit.as_ref().ok().filter(|permit| permit.registry().upstreams.is_empty()).and_then(Permit::denial)
-    {
-        permit = Err(Arc::clone(denial));
-    }
-    let is_replaced = permit.as_ref().is_ok_and(|permit| permit.replaced().is_some());
-    let replaces = is_replaced.then(|| format!("{}:{reference}", image.repository));
-    let reference =
-        &permit.as_ref().ok().and_then(|permit| permit.other_reference(reference)).unwrap_or(reference.clone());
-    if let Ok(permit) = &mut permit
-        && let Some(unpinned) = call.services.pins_and_cooldowns.without_foreign_pin(permit, reference).await
-    {
-        *permit = unpinned;
-    }
-    let named = if is_replaced { view.for_host(None).unwrap_or(view) } else { named };
-    // If the image name includes a host, only the upstreams that serve this host are explained.
-    let asked = permit.as_ref().map(Permit::registry).ok().filter(|asked| asked.is_narrowed).unwrap_or(named);
-    let findings = find(call, asked, &repository, reference, permit.clone()).await?;
-    let mut explained = findings.explained(call);
-    explained.by_rules.replaces = replaces;
-    if explained.answered_by.is_none()
-        && let Some(official) = permit.as_ref().ok().and_then(|word| word.official(reference.tag()))
-    {
-        explained.steps.push(api::Step::foreseen(steps::else_official(official.repository().as_str())));
-    }
-    let digests = findings.image.digests;
-    // The caller uses the returned repository name to search for failed pulls. These are recorded under the name that
-    // the client requested, even if a rule replaced the image.
-    Ok((if is_replaced { image.repository.clone() } else { repository }, explained, digests))
 }
 
 async fn find<'a>(
@@ -186,15 +183,12 @@ async fn find<'a>(
     registry: &'a RegistryView,
     repository: &'a RepositoryName,
     reference: &'a Reference,
-    permit: Result<Permit, Arc<Denial>>,
+    allowed: Result<(&Candidates, &'a Candidate), &'a Denial>,
 ) -> Result<Findings<'a>, ApiError> {
+    let permit = allowed.map(|(_, candidate)| &candidate.permit);
     let meta = &call.common.meta;
+    let is_allowed = |upstream| permit.is_ok_and(|permit| permit.allows(upstream));
     let hidden = hidden_upstreams(call, registry, repository, reference).await?;
-    let content_of = async |digest, upstreams| {
-        let query =
-            ContentQuery { upstreams, repository: repository.clone(), digest, region: call.common.region.clone() };
-        meta.content(&query, Consistency::Local).await
-    };
     let shown = |views: &[Arc<UpstreamView>]| -> Vec<_> {
         views.iter().filter(|view| !hidden.contains(&view.upstream.id)).cloned().collect()
     };
@@ -216,7 +210,7 @@ async fn find<'a>(
         for view in shown(&registry.upstreams) {
             let id = view.upstream.id;
             let Some(entry) = meta.tag_entry(id, repository, tag, Consistency::Local).await? else { continue };
-            let content = content_of(entry.digest, vec![id]).await?;
+            let content = stored_content(call, &[Arc::clone(&view)], repository, entry.digest).await?;
             let is_stored = is_in_a_region(&content) && content.upstreams.iter().any(|at| at.access.is_some());
             // If a pull would be served from this upstream's cached copy, the tag counts as cached. Its manifest may
             // still be only in memory, and not yet in the object store.
@@ -229,7 +223,7 @@ async fn find<'a>(
                 TagCopy::Evicted
             };
             tagged.push((id, copy));
-            if permit.as_ref().is_ok_and(|permit| permit.allows(id)) {
+            if is_allowed(id) {
                 histories.push((id, entry.history));
             }
         }
@@ -239,15 +233,24 @@ async fn find<'a>(
     // The fallback for the digest to show: the first cached copy at any allowed upstream. It is needed if a pull would
     // first ask an earlier upstream, so that no cached copy is predicted (`foreseen.copy` is `None`).
     let first_cached = tagged.iter().find_map(|(upstream, copy)| match copy {
-        TagCopy::Cached(digest) if permit.as_ref().is_ok_and(|permit| permit.allows(*upstream)) => Some(*digest),
+        TagCopy::Cached(digest) if is_allowed(*upstream) => Some(*digest),
         _ => None,
     });
     let of_copy = foreseen.copy.as_ref().map(|(_, upstream, entry)| (*upstream, entry.history.clone()));
     let (source, history) = of_copy.or(histories.into_iter().next()).unzip();
-    let of_tag = permit.as_ref().ok().zip(reference.tag());
-    let mut by_rules = of_tag
-        .map(|(permit, tag)| ByRules::of_tag(permit, tag, source, &history.unwrap_or_default()))
-        .unwrap_or_default();
+    let history = history.unwrap_or_default();
+    let first = permit.map_or(registry, Permit::registry).upstreams.first().map(|view| view.upstream.id);
+    let mut source = source.or(first);
+    let entry = |upstream| EntryRef { upstream, repository: repository.clone(), reference: reference.clone() };
+    let mut by_rules = ByRules::default();
+    let mut previous = None;
+    if let (Ok((candidates, candidate)), Some(tag), Some(source)) = (allowed, reference.tag(), source) {
+        by_rules = ByRules::of_tag(candidate, tag, source, &history);
+        if let Some(rules) = candidate.rules_at(source) {
+            let found = call.services.pins_and_cooldowns.previous(candidates, rules, &entry(source), &history).await;
+            previous = found.map(|(previous, _)| previous);
+        }
+    }
     let digest = match reference {
         Reference::Digest(digest) => Some(*digest),
         Reference::Tag(_) => {
@@ -255,17 +258,23 @@ async fn find<'a>(
         }
     };
     let content = match digest {
-        Some(digest) => {
-            content_of(digest, shown(&registry.upstreams).iter().map(|view| view.upstream.id).collect()).await?
-        }
+        Some(digest) => stored_content(call, &shown(&registry.upstreams), repository, digest).await?,
         None => ContentView::default(),
     };
-    if let (Ok(permit), Reference::Digest(digest)) = (&permit, reference) {
-        let cached_at = content.upstreams.iter().find_map(|at| Some(at.access.as_ref()?.created_at));
-        let manifest = SeenDigest { digest: *digest, first_seen_at: cached_at.unwrap_or(permit.rules().now()) };
-        let may_hold = hidden.is_empty() && permit.rules().may_hold(manifest.first_seen_at);
-        let tags = if may_hold { call.services.pins_and_cooldowns.read_tags(permit, manifest).await } else { None };
-        by_rules = ByRules::of_digest(permit, manifest, tags.as_deref());
+    if let (Ok((candidates, candidate)), Reference::Digest(digest)) = (allowed, reference) {
+        let mut cached = content.upstreams.iter().filter_map(|at| Some((at.upstream, at.access.as_ref()?.created_at)));
+        let now = call.now();
+        if let Some((upstream, first_seen_at)) = cached.next().or(source.zip(Some(now))) {
+            let mut tags = None;
+            if hidden.is_empty() && candidate.rules_at(upstream).is_some_and(|rules| rules.may_hold(first_seen_at)) {
+                let history = &call.services.pins_and_cooldowns.history;
+                tags =
+                    history.read_tags(candidates, &entry(upstream), now.since(first_seen_at), Consistency::Local).await;
+            }
+            by_rules =
+                ByRules::of_digest(candidate, upstream, SeenDigest { digest: *digest, first_seen_at }, tags.as_deref());
+            source = Some(upstream);
+        }
     }
     let image = match (&permit, digest) {
         (Ok(permit), Some(digest)) => {
@@ -273,7 +282,21 @@ async fn find<'a>(
         }
         _ => ImageContent::default(),
     };
-    Ok(Findings { registry, repository, reference, permit, foreseen, hidden, tagged, by_rules, digest, content, image })
+    Ok(Findings {
+        registry,
+        repository,
+        reference,
+        permit,
+        foreseen,
+        hidden,
+        tagged,
+        by_rules,
+        source,
+        previous,
+        digest,
+        content,
+        image,
+    })
 }
 
 fn is_in_a_region(content: &ContentView) -> bool {
@@ -293,32 +316,30 @@ impl Findings<'_> {
     }
 
     fn denial(&self) -> Option<&Denial> {
-        self.permit.as_ref().err().map(Arc::as_ref).or(self.by_rules.denial.as_ref())
+        self.permit.err().or(self.by_rules.denial.as_ref())
     }
 
     /// Finds the first allowed upstream that is known to have this digest in this repository. Returns the upstream and
     /// the metadata record that says so.
     fn access(&self) -> Option<(UpstreamId, &ContentAccess)> {
-        let is_allowed = |id: UpstreamId| self.allowed().iter().any(|view| view.upstream.id == id);
-        let mut with_access = self.content.upstreams.iter().filter(|at| is_allowed(at.upstream));
+        let permit = self.permit.ok()?;
+        let mut with_access = self.content.upstreams.iter().filter(|at| permit.allows(at.upstream));
         with_access.find_map(|at| Some((at.upstream, at.access.as_ref()?)))
     }
 
     /// Builds the explanation. The caller fills in its fields `image`, `needs_token` and `who_may_pull`, and the failed
     /// pulls.
-    fn explained(&self, call: &DiagnosisCall) -> Explanation {
+    fn explained(&self, call: &DiagnosisCall, steps: Vec<Step>) -> Explanation {
         let access = self.access();
-        let is_here = is_in_a_region(&self.content);
-        let first = || self.allowed().first().map(|view| view.upstream.id);
+        let stored_at = access.filter(|_| is_in_a_region(&self.content)).map(|(upstream, _)| upstream);
+        let first = self.allowed().first().map(|view| view.upstream.id);
         let (freshness, answered_by, asked_first) = match &self.foreseen.copy {
             // The content of a digest never changes, so a stored copy is always fresh.
-            _ if self.reference.tag().is_none() || self.by_rules.is_pinned => match access.filter(|_| is_here) {
-                Some((upstream, _)) => (api::Freshness::Fresh, Some(upstream), None),
-                None => (api::Freshness::Absent, None, first()),
+            _ if self.reference.tag().is_none() || self.by_rules.is_pinned => match stored_at {
+                Some(_) => (api::Freshness::Fresh, stored_at, None),
+                None => (api::Freshness::Absent, None, first),
             },
-            Some(_) if self.is_older() && access.filter(|_| is_here).is_none() => {
-                (api::Freshness::Absent, None, first())
-            }
+            Some(_) if self.is_older() && stored_at.is_none() => (api::Freshness::Absent, None, first),
             Some((freshness, upstream, _)) => (freshness_name(*freshness), Some(*upstream), self.foreseen.asks),
             None => (api::Freshness::Absent, None, self.foreseen.asks),
         };
@@ -327,8 +348,10 @@ impl Findings<'_> {
             registry_id: self.registry.registry.id.0,
             image: String::new(),
             repository: self.repository.to_string(),
+            name: (self.source.and_then(|id| self.registry.upstream(id)))
+                .map_or_else(|| self.repository.to_string(), |view| view.full_name(self.repository)),
             reference: self.reference.to_string(),
-            steps: self.steps(freshness, asked_first),
+            steps: self.steps(steps, freshness, asked_first),
             by_rules: self.by_rules.outcome.clone(),
             refused: self.denial().map(ToString::to_string),
             digest: self.digest.map(|digest| digest.to_string()),
@@ -351,11 +374,10 @@ impl Findings<'_> {
     }
 
     /// The steps that a pull would take, worded like the recorded steps of a real pull.
-    fn steps(&self, freshness: api::Freshness, asked_first: Option<UpstreamId>) -> Vec<api::Step> {
+    fn steps(&self, mut all: Vec<Step>, freshness: api::Freshness, asked_first: Option<UpstreamId>) -> Vec<api::Step> {
         if let Some(denial) = self.denial() {
             return vec![api::Step::foreseen(steps::denied(denial))];
         }
-        let mut all = self.permit.as_ref().map(Permit::steps).unwrap_or_default();
         all.extend(self.by_rules.steps.iter().cloned());
         let allowed = || self.allowed().iter().map(|view| &view.upstream);
         match (freshness, asked_first) {
@@ -387,14 +409,13 @@ impl Findings<'_> {
         freshness: api::Freshness,
     ) -> Option<Time> {
         let view = self.registry.upstream(upstream)?;
-        let validity =
-            call.services.client.validity(view, self.reference.tag()?, entry.checked_at, call.common.clock.now());
+        let validity = call.services.client.validity(view, self.reference.tag()?, entry.checked_at, call.now());
         // A cached tag is normally fresh until its validity period ends. If the upstream has deleted the tag, the copy
         // stopped being fresh when the gateway noticed the deletion (`gone_since`).
         let until = entry.gone_since.or_else(|| (!validity.is_zero()).then(|| entry.checked_at.after(validity)))?;
         // A copy can become stale before `until`, for example because the upstream's password has changed. A stale copy
         // must not be shown as fresh until a future time, so no time is returned then.
-        (freshness == api::Freshness::Fresh || until <= call.common.clock.now()).then(|| until.into())
+        (freshness == api::Freshness::Fresh || until <= call.now()).then(|| until.into())
     }
 
     fn upstream(&self, position: usize, view: &UpstreamView) -> ExplainedUpstream {
@@ -412,7 +433,7 @@ impl Findings<'_> {
             verdict: match &self.permit {
                 _ if !verdict.allowed => Verdict::Denied,
                 Ok(permit) if permit.allows(*id) => Verdict::Allowed,
-                Err(denial) if denial.is_of_registry() => Verdict::Allowed,
+                Err(denial) if denial.is_of_group() => Verdict::Allowed,
                 _ => Verdict::NotOwner,
             },
             rule: verdict.rule.and_then(rule),

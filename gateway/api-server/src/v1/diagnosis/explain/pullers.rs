@@ -10,7 +10,7 @@ use crate::call::Call;
 /// The principals that may pull, as far as the caller may see them. Admin tokens of another group are visible only to
 /// admins.
 pub(super) fn who_may_pull(call: &Call, configuration: &Configuration, group: GroupId) -> Vec<PermittedPuller> {
-    let now = call.common.clock.now();
+    let now = call.now();
     let sees = |of: GroupId, role: Role| of == group || (role == Role::Admin && call.caller.can_see(of));
     let tokens = configuration.tokens.iter().filter(|token| sees(token.group, token.role));
     let tokens = tokens.filter(|token| token.expires_at.is_none_or(|end| now < end));

@@ -9,7 +9,8 @@ use roadstead_api::{Platform, StoredImage};
 use roadstead_base::oci::manifest::{self, EntryPlatform};
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::metadata::query::{Consistency, ContentQuery};
+use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::metadata::query::{Consistency, ContentQuery, ContentView};
 
 use crate::call::DiagnosisCall;
 use crate::error::ApiError;
@@ -26,6 +27,18 @@ pub(super) struct ImageContent {
     pub(super) digests: Vec<Digest>,
 }
 
+/// Reads what the metadata records of a digest in the caches of `upstreams`.
+pub(super) async fn stored_content(
+    call: &DiagnosisCall,
+    upstreams: &[Arc<UpstreamView>],
+    repository: &RepositoryName,
+    digest: Digest,
+) -> Result<ContentView, ApiError> {
+    let upstreams = upstreams.iter().map(|view| view.upstream.id).collect();
+    let query = ContentQuery { upstreams, repository: repository.clone(), digest, region: call.common.region.clone() };
+    Ok(call.common.meta.content(&query, Consistency::Local).await?)
+}
+
 /// Finds out which parts of the image with the manifest digest `root` are stored in the caches of `upstreams`.
 pub(super) async fn look_up(
     call: &DiagnosisCall,
@@ -34,13 +47,7 @@ pub(super) async fn look_up(
     root: Digest,
 ) -> Result<ImageContent, ApiError> {
     let stored_for = async |digest| {
-        let query = ContentQuery {
-            upstreams: upstreams.iter().map(|view| view.upstream.id).collect(),
-            repository: permit.repository().clone(),
-            digest,
-            region: call.common.region.clone(),
-        };
-        let content = call.common.meta.content(&query, Consistency::Local).await?;
+        let content = stored_content(call, upstreams, permit.repository(), digest).await?;
         let with_access = content.upstreams.iter().find(|at| at.access.is_some() && content.location.is_some());
         Ok::<_, ApiError>(with_access.and_then(|at| upstreams.iter().find(|view| view.upstream.id == at.upstream)))
     };

@@ -1,17 +1,18 @@
 //! Defines `Call`, the context that every API handler receives: the caller, the parameters, and shared helper methods.
 
+mod group_isolation;
+
 use std::ops::Deref;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use http::Uri;
 use roadstead_access::authentication::AuthenticatedPrincipal;
-use roadstead_api::{self as api, GroupName, PrincipalLine, RuleChanges, Time};
+use roadstead_api::{ChangeLine, GroupName, RuleChanges, Time};
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::cache::entry::EntryRef;
-use roadstead_proto::configuration::registry::{Group, GroupId, Registry, RegistryId, UpstreamId};
+use roadstead_proto::configuration::registry::{Group, GroupId};
 use roadstead_proto::configuration::token::Role;
-use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::configuration::{Configuration, ConfigurationQuota};
 use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaError;
@@ -25,7 +26,7 @@ use serde::Serialize;
 use serde_json::Value;
 use tracing::info;
 
-use crate::audited_changes::{AuditedChange, described};
+use crate::audited_changes::{AuditedChange, created_id, described};
 use crate::audited_values::{self, cut, may_change_access};
 use crate::error::ApiError;
 use crate::pagination::{ListExtent, PageParams};
@@ -39,30 +40,31 @@ const NO_ROOM_FOR_RECORDS: &str = "the group has made too many changes today, an
 
 /// A call of the management API with verified credentials and parsed parameters.
 #[derive(Clone)]
-pub(super) struct Call {
-    pub(super) common: Arc<Common>,
-    pub(super) caller: AuthenticatedPrincipal,
+pub(crate) struct Call {
+    pub(crate) common: Arc<Common>,
+    pub(crate) caller: AuthenticatedPrincipal,
     /// The ID in the path; null if the path has none.
-    pub(super) id: Value,
+    pub(crate) id: Value,
     /// The requested page of a list.
-    pub(super) page: PageParams,
+    pub(crate) page: PageParams,
     /// The names of the parameters in the query and body, for the audit log. The values are not kept, because they may
     /// be secret.
-    pub(super) fields: Vec<String>,
+    pub(crate) fields: Vec<String>,
     /// The URL at which clients reach this gateway.
-    pub(super) base: String,
-    pub(super) uri: Uri,
+    pub(crate) base: String,
+    pub(crate) uri: Uri,
     /// The role that the endpoint requires.
-    pub(super) role: Role,
-    pub(super) request: http::HeaderValue,
+    pub(crate) role: Role,
+    pub(crate) request: http::HeaderValue,
     /// The group of the objects that the call is about, for the audit log.
-    pub(super) about: OnceLock<GroupId>,
+    pub(crate) about: OnceLock<GroupId>,
 }
 
 /// An API call, together with the services `S` that its handler needs (for example those for reports).
-pub(super) struct CallWith<S> {
+#[derive(Clone)]
+pub(crate) struct CallWith<S> {
     call: Call,
-    pub(super) services: Arc<S>,
+    pub(crate) services: S,
 }
 
 impl<S> Deref for CallWith<S> {
@@ -73,14 +75,8 @@ impl<S> Deref for CallWith<S> {
     }
 }
 
-impl<S> Clone for CallWith<S> {
-    fn clone(&self) -> Self {
-        Self { call: self.call.clone(), services: Arc::clone(&self.services) }
-    }
-}
-
 /// The first argument of a handler. Its type selects the services that the handler gets.
-pub(super) trait FromCall: 'static {
+pub(crate) trait FromCall: 'static {
     fn from_call(call: Call, services: &Services) -> Self;
 }
 
@@ -92,7 +88,7 @@ impl FromCall for Call {
 
 macro_rules! calls {
     ($($name:ident = $services:ty, $field:ident;)*) => {$(
-        pub(super) type $name = CallWith<$services>;
+        pub(crate) type $name = CallWith<Arc<$services>>;
 
         impl FromCall for $name {
             fn from_call(call: Call, services: &Services) -> Self {
@@ -111,18 +107,18 @@ calls! {
 }
 
 #[derive(Default)]
-pub(super) struct ChangeOptions {
+pub(crate) struct ChangeOptions {
     /// The rules that the change adds and removes, for the audit log.
-    pub(super) rules: Option<RuleChanges>,
+    pub(crate) rules: Option<RuleChanges>,
     /// Confirms that this change may give anonymous clients access to an upstream that belongs to another group. The
     /// flag is ignored unless the caller is an admin.
-    pub(super) open_shared_upstreams: bool,
+    pub(crate) open_shared_upstreams: bool,
 }
 
 impl Call {
     /// Completes when long-running work for this call must stop: the gateway is shutting down, or the caller has lost
     /// its role or group.
-    pub(super) fn until_end(&self) -> impl Future<Output = ()> + Send + use<> {
+    pub(crate) fn until_end(&self) -> impl Future<Output = ()> + Send + use<> {
         let common = Arc::clone(&self.common);
         let caller = self.caller.clone();
         async move {
@@ -137,16 +133,35 @@ impl Call {
         }
     }
 
-    pub(super) async fn configuration(&self) -> Result<Configuration, ApiError> {
+    pub(crate) fn is_admin(&self) -> bool {
+        self.caller.role == Role::Admin
+    }
+
+    pub(crate) fn now(&self) -> Timestamp {
+        self.common.clock.now()
+    }
+
+    /// The configuration that this gateway uses for pulls. It may lag behind [`Self::configuration`].
+    pub(crate) fn snapshot(&self) -> Arc<Snapshot> {
+        self.common.snapshots.current()
+    }
+
+    pub(crate) async fn configuration(&self) -> Result<Configuration, ApiError> {
         Ok(self.common.configuration().await?)
     }
 
     /// Applies a configuration change and records it in the audit log. Returns its outcome and the new configuration.
-    pub(super) async fn change(&self, command: Command) -> Result<(Outcome, Configuration), ApiError> {
+    pub(crate) async fn change(&self, command: Command) -> Result<(Outcome, Configuration), ApiError> {
         self.change_with(command, ChangeOptions::default()).await
     }
 
-    pub(super) async fn change_with(
+    /// Applies a change that creates or replaces an object. Returns the object's ID and the new configuration.
+    pub(crate) async fn save(&self, command: Command) -> Result<(u64, Configuration), ApiError> {
+        let (outcome, configuration) = self.change(command).await?;
+        Ok((created_id(&outcome).ok_or_else(|| ApiError::unexpected(&outcome))?, configuration))
+    }
+
+    pub(crate) async fn change_with(
         &self,
         command: Command,
         options: ChangeOptions,
@@ -155,8 +170,7 @@ impl Call {
         if let Some(group) = self.limited_group() {
             turn = Some(self.common.change_turns.take(&group).await);
             if may_change_access(&command) && !self.common.audit.has_room_for_change(group, options.rules.is_some()) {
-                let attempt = described(&command, None, &self.common.snapshots.current());
-                self.record(attempt, NO_ROOM_FOR_RECORDS.to_owned()).await;
+                self.record(described(&command, None, &self.snapshot()), NO_ROOM_FOR_RECORDS.to_owned()).await;
                 return Err(ApiError::field("base", NO_ROOM_FOR_RECORDS));
             }
         }
@@ -172,7 +186,7 @@ impl Call {
     /// Returns the group whose limits apply to this caller's configuration changes: the caller's own group. `None` for
     /// admins, who have no such limits.
     fn limited_group(&self) -> Option<GroupId> {
-        (self.caller.role != Role::Admin).then_some(self.caller.group)
+        (!self.is_admin()).then_some(self.caller.group)
     }
 
     async fn apply_and_record(
@@ -181,16 +195,18 @@ impl Call {
         ChangeOptions { rules, open_shared_upstreams }: ChangeOptions,
     ) -> Result<(Outcome, Configuration), ApiError> {
         let principal = self.caller.name();
-        let snapshot = self.common.snapshots.current();
+        let snapshot = self.snapshot();
         // Reads the configuration before the change, for the audit record. A read without the raft leader is recent
         // enough: it cannot return an older state than the one that the handler has just read.
         let before = match command {
             Command::PurgeEntry(_) => None,
             _ => self.common.meta.configuration(Consistency::Local).await.ok(),
         };
+        let total = limits::CONFIGURATION_MAX;
+        let per_group = if self.is_admin() { total } else { self.common.limits.configuration_per_group };
         let checked = Command::Within {
-            quota: self.room(),
-            open_shared_upstreams: open_shared_upstreams && self.caller.role == Role::Admin,
+            quota: ConfigurationQuota { per_group, total },
+            open_shared_upstreams: open_shared_upstreams && self.is_admin(),
             command: Box::new(command.clone()),
         };
         let applied = self.common.meta.propose(checked).await;
@@ -215,7 +231,7 @@ impl Call {
     }
 
     /// Deletes a cache entry. Returns whether it existed.
-    pub(super) async fn purge_entry(&self, entry: EntryRef) -> Result<bool, ApiError> {
+    pub(crate) async fn purge_entry(&self, entry: EntryRef) -> Result<bool, ApiError> {
         if newest_available(|read| self.common.meta.entry(&entry, read)).await?.is_none() {
             return Ok(false);
         }
@@ -225,7 +241,7 @@ impl Call {
 
     /// Fails if the object's `updated_at` differs from the time that the client expects (its parameter
     /// `if_updated_at`). The audit log then records `command` as refused.
-    pub(super) async fn refuse_if_changed(
+    pub(crate) async fn refuse_if_changed(
         &self,
         command: &Command,
         expected: Option<&Time>,
@@ -233,14 +249,13 @@ impl Call {
     ) -> Result<(), ApiError> {
         let checked = check_unchanged(expected, updated_at);
         if matches!(checked, Err(ApiError::Changed)) {
-            let attempt = described(command, None, &self.common.snapshots.current());
-            self.record(attempt, Refusal::Changed.to_string()).await;
+            self.record(described(command, None, &self.snapshot()), Refusal::Changed.to_string()).await;
         }
         checked
     }
 
     /// Records in the audit log what the caller did or tried to do.
-    pub(super) async fn record(&self, what: AuditedChange, outcome: String) {
+    pub(crate) async fn record(&self, what: AuditedChange, outcome: String) {
         let AuditedChange { action, object, related, group, values, mut rules, changes_access } = what;
         for text in rules.iter_mut().flat_map(|rules| rules.added.iter_mut().chain(&mut rules.removed)) {
             *text = cut(text);
@@ -257,18 +272,13 @@ impl Call {
         } else {
             self.fields.iter().filter(|name| *name != "if_updated_at").cloned().collect()
         };
+        let outcome = cut(&outcome);
         let record = ChangeRecord {
-            at: self.common.clock.now(),
+            at: self.now(),
             request: self.request.clone(),
-            principal: PrincipalLine::from(self.caller.name()),
+            principal: self.caller.name().into(),
             group: group.or_else(|| self.about.get().copied()),
-            action: action.to_owned(),
-            object,
-            related,
-            fields,
-            changes,
-            rules,
-            outcome: cut(&outcome),
+            change: ChangeLine { action: action.to_owned(), object, related, fields, changes, rules, outcome },
         };
         if changes_access {
             self.common.audit.access_change(record, self.limited_group()).await;
@@ -277,79 +287,17 @@ impl Call {
         }
     }
 
-    /// How large the configuration may be after a change by this caller.
-    fn room(&self) -> ConfigurationQuota {
-        let total = limits::CONFIGURATION_MAX;
-        let per_group = match self.caller.role {
-            Role::Admin => total,
-            Role::Reader | Role::Maintainer => self.common.limits.configuration_per_group,
-        };
-        ConfigurationQuota { per_group, total }
-    }
-
-    /// Checks that the caller can see the group (else 404) and has the role that the endpoint requires (else 403).
-    pub(super) fn authorise(&self, group: GroupId) -> Result<(), ApiError> {
-        // Remembers the group for the audit record. Only the first group that a call checks is kept, because that is
-        // the group of the changed object.
-        let _ = self.about.set(group);
-        if !self.caller.can_see(group) {
-            Err(ApiError::NotFound)
-        } else if !self.caller.has_role(self.role, group) {
-            Err(ApiError::Forbidden)
-        } else {
-            Ok(())
-        }
-    }
-
     /// The numeric ID in the path.
-    pub(super) fn id(&self) -> u64 {
+    pub(crate) fn id(&self) -> u64 {
         self.id.as_u64().unwrap_or_default()
     }
 
-    pub(super) fn group_name(&self) -> Result<GroupName, ApiError> {
+    pub(crate) fn group_name(&self) -> Result<GroupName, ApiError> {
         serde_json::from_value(self.id.clone()).map_err(|_| ApiError::invalid("id"))
     }
 
-    /// The group in the path, if the caller is authorised for it.
-    pub(super) fn group(&self, configuration: &Configuration) -> Result<Group, ApiError> {
-        let group = find_group(configuration, &self.group_name()?)?;
-        self.authorise(group.id)?;
-        Ok(group.clone())
-    }
-
-    /// The registry with this number, if the caller is authorised for it.
-    pub(super) fn registry(&self, configuration: &Configuration, id: u64) -> Result<Registry, ApiError> {
-        let registry = configuration.registry(RegistryId(id)).ok_or(ApiError::NotFound)?;
-        self.authorise(registry.group)?;
-        Ok(registry.clone())
-    }
-
-    /// The upstream with this number, if the caller is authorised for it.
-    pub(super) fn upstream(&self, configuration: &Configuration, id: u64) -> Result<Upstream, ApiError> {
-        let upstream = configuration.upstream(UpstreamId(id)).ok_or(ApiError::NotFound)?;
-        self.authorise(upstream.group)?;
-        Ok(upstream.clone())
-    }
-
-    /// The registry in the path, if the caller is authorised for it.
-    pub(super) async fn registry_in_path(&self) -> Result<Registry, ApiError> {
-        self.registry(&self.configuration().await?, self.id())
-    }
-
-    /// The upstream in the path, if the caller is authorised for it.
-    pub(super) async fn upstream_in_path(&self) -> Result<Upstream, ApiError> {
-        self.upstream(&self.configuration().await?, self.id())
-    }
-
-    /// Converts an upstream to its API form. The caller's group must own or use the upstream. The user name is removed
-    /// if the caller cannot see the owning group.
-    pub(super) fn shown_upstream(&self, upstream: &Upstream) -> api::Upstream {
-        let shown = api::Upstream::from(upstream);
-        if self.caller.can_see(upstream.group) { shown } else { api::Upstream { username: None, ..shown } }
-    }
-
     /// Answers with the requested page of a list in memory.
-    pub(super) fn page_of<T, B: Serialize>(
+    pub(crate) fn page_of<T, B: Serialize>(
         &self,
         all: impl IntoIterator<Item = T>,
         render: impl Fn(T) -> B,
@@ -359,21 +307,19 @@ impl Call {
     }
 
     /// Answers with one page of a list.
-    pub(super) fn paged(&self, body: &impl Serialize, extent: ListExtent) -> Result<Reply, ApiError> {
+    pub(crate) fn paged(&self, body: &impl Serialize, extent: ListExtent) -> Result<Reply, ApiError> {
         Ok(Reply::json(body)?.with(self.page.headers(extent, &self.base, &self.uri)))
     }
 }
 
 /// Checks the parameter `if_updated_at`. `updated_at` is `None` if the object no longer exists.
-pub(super) fn check_unchanged(expected: Option<&Time>, updated_at: Option<Timestamp>) -> Result<(), ApiError> {
-    match expected {
-        Some(expected) if Time::parse(expected.as_str()).is_none() => Err(ApiError::invalid("if_updated_at")),
-        Some(expected) if Time::parse(expected.as_str()) != updated_at => Err(ApiError::Changed),
-        _ => Ok(()),
-    }
+pub(crate) fn check_unchanged(expected: Option<&Time>, updated_at: Option<Timestamp>) -> Result<(), ApiError> {
+    let Some(expected) = expected else { return Ok(()) };
+    let expected = Time::parse(expected.as_str()).ok_or_else(|| ApiError::invalid("if_updated_at"))?;
+    if updated_at == Some(expected) { Ok(()) } else { Err(ApiError::Changed) }
 }
 
-pub(super) fn find_group<'a>(configuration: &'a Configuration, name: &GroupName) -> Result<&'a Group, ApiError> {
+pub(crate) fn find_group<'a>(configuration: &'a Configuration, name: &GroupName) -> Result<&'a Group, ApiError> {
     configuration.groups.iter().find(|group| name.is(group)).ok_or(ApiError::NotFound)
 }
 

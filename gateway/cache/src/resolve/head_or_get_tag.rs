@@ -18,7 +18,7 @@ use tracing::info;
 use super::fresh_stale_or_expired::{CachedCopies, CachedCopy, TagState, is_usable};
 use super::result::Resolved;
 use crate::fetch::error::{FetchError, upstream_fault};
-use crate::fetch::manifests::{ManifestRequest, entry_of};
+use crate::fetch::manifests::ManifestRequest;
 use crate::fetch::record::Supersedes;
 use crate::metadata_cache::RequestKey;
 
@@ -38,7 +38,7 @@ pub(super) struct TagRequest<'a> {
 impl TagRequest<'_> {
     fn key(&self) -> RequestKey {
         let (view, _) = &self.state.upstreams[self.position];
-        RequestKey::of_tag(entry_of(view, self.permit.repository(), Reference::Tag(self.state.tag.clone())))
+        RequestKey::of_tag(self.permit.entry(view.upstream.id, Reference::Tag(self.state.tag.clone())))
     }
 
     /// The upstream's cached answer for the tag: a fresh manifest, a recent "not found" or a recent failure. `None` if
@@ -187,14 +187,13 @@ impl TagRequest<'_> {
     }
 
     fn verdict(&self, digest: Digest, upstream_etag: Option<String>) -> TagVerdict {
-        let registry = &self.permit.registry().registry;
         let higher = &self.state.upstreams[..self.position];
         TagVerdict::Names {
             digest,
             upstream_etag,
-            registry: (!self.permit.registry().is_narrowed).then_some(registry.id),
+            registry: (!self.permit.registry().is_narrowed).then_some(self.permit.registry_id()),
             not_here: higher.iter().map(|(view, _)| view.upstream.id).collect(),
-            routing: registry.routing,
+            routing: self.permit.routing(),
             age: Duration::ZERO,
             group: self.permit.group(),
         }

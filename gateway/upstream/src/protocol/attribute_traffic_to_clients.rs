@@ -16,8 +16,8 @@ use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::records::statistics::{Counts, HalfHour, Series, StatisticsRow, account_label};
 use tokio::time::Instant;
 
+use super::classify_response::is_head_inconclusive;
 use crate::error::{UpstreamAnswer, UpstreamFault};
-use crate::protocol::classify_response::is_head_inconclusive;
 use crate::request_kind::{Purpose, RequestKind};
 
 /// A running download is added to the usage statistics each time this many bytes have arrived. The statistics have one

@@ -22,8 +22,8 @@ use roadstead_proto::trace::{self, Exporter, SpanKind, SpanRecord, TraceContext,
 use tokio::runtime::Handle;
 use tracing::{info, warn};
 
+use super::log_limit::LogLimit;
 use crate::config::variable;
-use crate::telemetry::log_limit::LogLimit;
 
 /// The default of `OTEL_EXPORTER_OTLP_TIMEOUT`.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -23,7 +23,6 @@ use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
-use crate::v1::listed_group;
 use crate::v1::settings::upstreams::used_by;
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -119,7 +118,7 @@ async fn select(
     configuration: &Configuration,
     filter: &TrafficFilter,
 ) -> Result<StatisticsQuery, ApiError> {
-    let group = listed_group(call, configuration, filter.group_id.as_ref())?;
+    let group = call.listed_group(configuration, filter.group_id.as_ref())?;
     let unshared =
         filter.upstream_id.filter(|id| !used_by(configuration, call.caller.group).contains(&UpstreamId(*id)));
     filters::authorise(call, configuration, filter.registry_id, unshared)?;
@@ -144,7 +143,7 @@ async fn read(call: &ReportCall, query: &StatisticsQuery) -> Result<(TrafficSpan
     let page = call.services.statistics.read(call.caller.group, query).await?;
     // The reported time span is limited to the period for which statistics are kept.
     let kept_days = if query.reads_days() { limits::STATISTICS_KEPT_DAYS } else { limits::HALF_HOURS_KEPT_DAYS };
-    let oldest = Day::of(call.common.clock.now()).before(kept_days).start();
+    let oldest = Day::of(call.now()).before(kept_days).start();
     let to = Timestamp(query.to);
     let from = HalfHour::of(Timestamp(query.from).max(oldest).min(to)).start();
     Ok((TrafficSpan { from: from.into(), to: to.into(), is_complete: !page.is_cut && !page.has_next }, page.rows))

@@ -165,7 +165,7 @@ fn error_page(browser: &Browser, caller: Option<&Caller>, error: &PageError) -> 
         // only POST.
         let is_form = browser.headers.contains_key(ORIGIN);
         let next = Some(browser.target()).filter(|target| !is_form && *target != "/ui/").unwrap_or_default();
-        return Redirect::to(&Fields::default().with("next", next).link(sign_in::PATH)).into_response();
+        return Redirect::to(&Fields::of("next", next).link(sign_in::PATH)).into_response();
     }
     match layout::render(browser, caller, error.title(), error) {
         Ok(page) => (error.status, page).into_response(),

@@ -1,13 +1,14 @@
 //! Tries a proposed rule against past pulls. For an upstream's rule, the result lists the pulls that the rule would
-//! have refused. For a registry's rule, it lists all pulls that the rule would have matched.
+//! have refused. For a group's rule, it lists all pulls that the rule would have matched.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 
 use roadstead_api::{DeniedImage, RuleTrial};
-use roadstead_proto::configuration::registry::{Registry, UpstreamId};
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::{Group, UpstreamId};
 use roadstead_proto::configuration::rule::{
-    Effect, ImageRules, RegistryRules, Rule, Rules, RulesError, UpstreamPolicy,
+    ClientRules, Effect, GroupRules, Rule, Rules, RulesError, TeamPattern, UpstreamPolicy,
 };
 use roadstead_proto::configuration::team::team;
 use roadstead_proto::configuration::upstream::Upstream;
@@ -22,14 +23,18 @@ use crate::adoption::work_limit::WorkLimit;
 const REFUSED_MAX: usize = 20_000;
 
 /// Whether the rule applies to the pull of an image by an account.
-type Applies = Box<dyn Fn(&PulledImage, &str) -> bool + Send + Sync>;
+type Applies<'a> = Box<dyn Fn(&AccountPulls) -> bool + Send + Sync + 'a>;
 
 /// Accumulates the past pulls that a proposed rule would have affected, one week at a time.
-pub struct RuleTrialReport {
-    /// The upstream that the proposed rule is for. Only pulls from it are counted. `None` for a registry's rule, which
+pub struct RuleTrialReport<'a> {
+    configuration: &'a Configuration,
+    rule: String,
+    /// The teams of the rule that have not been seen to pull.
+    unseen: Vec<TeamPattern>,
+    /// The upstream that the proposed rule is for. Only pulls from it are counted. `None` for a group's rule, which
     /// needs no such filter.
     upstream: Option<UpstreamId>,
-    applies: Applies,
+    applies: Applies<'a>,
     work: WorkLimit,
     upstream_pulls: u64,
     total: Counts,
@@ -37,42 +42,64 @@ pub struct RuleTrialReport {
     is_complete: bool,
 }
 
-impl RuleTrialReport {
+fn full_name(configuration: &Configuration, image: &PulledImage) -> String {
+    let upstream = configuration.upstream(image.upstream);
+    upstream.map_or_else(|| image.repository.to_string(), |upstream| upstream.full_name(image.group, &image.repository))
+}
+
+impl<'a> RuleTrialReport<'a> {
     /// Starts a dry run of `rule` against past pulls, as if it were appended to the rules of `upstream`.
-    pub fn new(upstream: &Upstream, rule: Rule) -> Result<Self, RulesError> {
+    pub fn new(configuration: &'a Configuration, upstream: &Upstream, rule: &Rule) -> Result<Self, RulesError> {
         let mut proposed = upstream.settings.clone();
-        proposed.rules = Rules::new([proposed.rules.as_slice(), &[rule]].concat())?;
+        proposed.rules = Rules::new([proposed.rules.as_slice(), std::slice::from_ref(rule)].concat())?;
         let [current, proposed] = [&upstream.settings, &proposed].map(|settings| settings.policy());
-        let applies = move |image: &PulledImage, _: &str| {
+        let applies = move |AccountPulls { image, .. }: &AccountPulls| {
             let allows = |policy: &UpstreamPolicy| policy.decide(&image.repository, image.tag.as_ref()).allowed;
             // A pull counts as an effect of the new rule only if the current rules allow it.
             allows(&current) && !allows(&proposed)
         };
-        Ok(Self::empty(Some(upstream.id), Box::new(applies)))
+        Ok(Self::empty(configuration, rule, Some(upstream.id), Box::new(applies)))
     }
 
-    /// Starts a dry run of `rule` against past pulls, as if it were added to the rules of `registry`. If `rule` has a
+    /// Starts a dry run of `rule` against past pulls, as if it were added to the rules of `group`. If `rule` has a
     /// future start date, all rules are evaluated as of that date.
-    pub fn of_registry(registry: &Registry, rule: Rule, now: Timestamp) -> Result<Self, RulesError> {
-        let effect = rule.effect;
+    pub fn of_group(
+        configuration: &'a Configuration,
+        group: &Group,
+        rule: &'a Rule,
+        now: Timestamp,
+    ) -> Result<Self, RulesError> {
         let at = rule.from.map_or(now, |from| from.max(now));
-        let mut rules = registry.rules.to_vec();
-        rules.retain(|other| !other.has_subject_of(&rule));
+        let others = group.rules.filtered(|other| !other.has_subject_of(rule));
         // The new rule is put first, so that a validation error refers to it as "rule 1". The endpoint that really adds
         // a rule reports the same number.
-        rules.insert(0, rule);
-        let rules = RegistryRules::new(rules)?;
-        let applies = move |image: &PulledImage, account: &str| {
-            let rules = ImageRules::of_client(&rules, || account.to_owned(), at).with_name(&image.repository);
+        let rules = GroupRules::new([vec![rule.clone()], others.to_vec()].concat())?;
+        let applies = move |AccountPulls { image, registry, account, .. }: &AccountPulls| {
+            let registry = configuration.registry(*registry).map_or("", |registry| &registry.name);
+            let rules =
+                ClientRules::new(&rules, registry, || account.clone(), at).of_image(&full_name(configuration, image));
             let tag = image.tag.as_ref();
-            let is_reached = effect == Effect::Deny || effect == Effect::Replace || rules.verdict(tag).is_none();
-            is_reached && rules.deciding(effect, tag, at).is_some_and(|deciding| deciding.number == 1)
+            let deciding = match rule.effect {
+                Effect::Deny | Effect::Replace => rules.verdict(tag),
+                _ if rules.verdict(tag).is_some() => None,
+                Effect::Pin => tag.and_then(|tag| rules.pin(tag)).map(|pin| pin.rule),
+                effect => rules.deciding(effect, tag, at),
+            };
+            deciding.is_some_and(|deciding| deciding.rule == *rule)
         };
-        Ok(Self::empty(None, Box::new(applies)))
+        Ok(Self::empty(configuration, rule, None, Box::new(applies)))
     }
 
-    fn empty(upstream: Option<UpstreamId>, applies: Applies) -> Self {
+    fn empty(
+        configuration: &'a Configuration,
+        rule: &Rule,
+        upstream: Option<UpstreamId>,
+        applies: Applies<'a>,
+    ) -> Self {
         Self {
+            configuration,
+            rule: rule.to_string(),
+            unseen: rule.teams.clone(),
             upstream,
             applies,
             work: WorkLimit::default(),
@@ -83,18 +110,24 @@ impl RuleTrialReport {
         }
     }
 
-    pub async fn add(&mut self, week: WeekOfPulls) {
-        self.is_complete &= week.is_complete;
+    /// Adds a week, or notes that it could not be read. An urgent rule must not depend on the statistics.
+    pub async fn add(&mut self, week: Option<WeekOfPulls>) {
+        self.is_complete &= week.as_ref().is_some_and(|week| week.is_complete);
         // Tag lookups count as well as pulls. A client that already has the image only looks up its tag, but the rule
         // applies to that request too.
-        for AccountPulls { image, account, counts, .. } in week.pulls.into_iter().chain(week.lookups) {
-            if self.upstream.is_some_and(|upstream| upstream != image.upstream) {
+        for pulls in week.into_iter().flat_map(|week| week.pulls.into_iter().chain(week.lookups)) {
+            if self.upstream.is_some_and(|upstream| upstream != pulls.image.upstream) {
                 continue;
             }
-            let Some(applies) = self.work.run(|| (self.applies)(&image, &account)).await else {
+            let examine = || {
+                self.unseen.retain(|team| !team.matches(&pulls.account));
+                (self.applies)(&pulls)
+            };
+            let Some(applies) = self.work.run(examine).await else {
                 self.is_complete = false;
                 return;
             };
+            let AccountPulls { image, account, counts, .. } = pulls;
             self.upstream_pulls = self.upstream_pulls.saturating_add(counts.pulls);
             if !applies {
                 continue;
@@ -116,13 +149,18 @@ impl RuleTrialReport {
         let images: HashSet<_> = keys().map(|(image, _)| (&image.repository, &image.tag)).collect();
         let refused = self.refused.iter().map(|((image, account), counts)| DeniedImage {
             group_id: image.group.0,
-            image: image.repository.to_string(),
+            image: full_name(self.configuration, image),
             tag: image.tag.as_ref().map(ToString::to_string),
             by: principal_pulls(account, *counts),
         });
         let mut refused: Vec<DeniedImage> = refused.collect();
         refused.sort_by_key(|one| Reverse(one.by.pulls));
+        let unseen = self.unseen.iter().filter(|_| self.is_complete);
         RuleTrial {
+            rule: self.rule.clone(),
+            doubts: unseen
+                .map(|team| format!("No team `{}` has pulled in the last {days} days.", team.as_str()))
+                .collect(),
             days: days.into(),
             upstream_pulls: self.upstream_pulls,
             pulls: self.total.pulls,
@@ -189,8 +227,9 @@ mod tests {
                 created_at: now,
                 updated_at: now,
             };
-            let mut report = RuleTrialReport::new(&upstream, added.parse().unwrap()).unwrap();
-            report.add(week()).await;
+            let configuration = Configuration::default();
+            let mut report = RuleTrialReport::new(&configuration, &upstream, &added.parse().unwrap()).unwrap();
+            report.add(Some(week())).await;
             let trial = report.finish(7);
             assert_eq!((trial.pulls, trial.upstream_pulls), (expected, 15), "{current:?} {added}");
         }

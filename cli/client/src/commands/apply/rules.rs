@@ -1,0 +1,38 @@
+//! Plans the change of a group's rules. Pins and releases that were made by hand stay, unless `--prune` is set.
+
+use roadstead_api::{Rule, RuleChange, RuleTrialQuery, RulesSpec, v1};
+use roadstead_cli_common::api::Api;
+use roadstead_cli_common::text_forms::shown;
+
+use super::diff::ObjectDiff;
+use super::file::Group;
+use super::server_state::ServerState;
+use super::steps::{Action, Step};
+
+pub(super) fn step(group: &Group, actual: &ServerState, prune: bool) -> Option<Step> {
+    let declared = group.rules.as_ref()?;
+    let current = actual.group(&group.path).and_then(|id| actual.rules.get(&id)).cloned().unwrap_or_default();
+    let manual = current.iter().filter(|rule| prune && rule.is_manual_beside(declared));
+    let remove = manual.map(Rule::to_string).collect();
+    let managed: Vec<_> = current.into_iter().filter(|rule| prune || !rule.is_manual_beside(declared)).collect();
+    let mut difference = ObjectDiff::new(format!("group {}", shown(&actual.normalized(&group.path))));
+    difference.rules(&managed, declared);
+    let change = RuleChange { declared: RulesSpec { rules: Some(declared.clone()) }, add: Vec::new(), remove };
+    difference.step(Action::ChangeRules { group: group.path.clone(), change })
+}
+
+/// Warns of signs of a mistake in the rules that are new. They are tried at the end, when their upstreams exist.
+pub(super) async fn doubts(api: &Api, groups: &[Group], before: &ServerState) -> String {
+    let mut warnings = Vec::new();
+    for group in groups {
+        let known = before.group(&group.path).and_then(|id| before.rules.get(&id)).cloned().unwrap_or_default();
+        for rule in group.rules.iter().flatten().filter(|rule| !known.contains(rule)) {
+            let query = RuleTrialQuery { rule: rule.to_string(), days: None };
+            let trial =
+                api.call("check the rule", v1::TRY_GROUP_RULE.id(group.path.as_str().into()).fields(&query)).await;
+            let doubts = trial.iter().flat_map(|trial| &trial.doubts);
+            warnings.extend(doubts.map(|doubt| format!("Warning about `{}`: {}\n", shown(&query.rule), shown(doubt))));
+        }
+    }
+    warnings.concat()
+}

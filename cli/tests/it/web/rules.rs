@@ -1,0 +1,73 @@
+//! The form for the rules of a group.
+
+use roadstead_synthetic::image::Image;
+
+use super::{Page, Visitor};
+use crate::world::{TAG, World};
+
+const FORM: &str = "/ui/registries/1/rules";
+const LIST: &str = "/ui/registries/1#rules";
+
+/// The texts of the rules on the page of the registry.
+async fn listed(visitor: &Visitor) -> Vec<String> {
+    let html = visitor.open(LIST).await.html;
+    html.split("name=\"rule\" value=\"").skip(1).map(|rest| rest.split_once('"').unwrap().0.to_owned()).collect()
+}
+
+/// Follows the link `label` of the first rule, and adds the rule that it fills in, with `changes`.
+async fn edit(visitor: &Visitor, label: &str, changes: &[(&str, &str)]) -> Page {
+    let html = visitor.open(LIST).await.html;
+    let (before, _) = html.split_once(&format!("\" aria-label=\"{label} …")).expect(&html);
+    let link = before.rsplit_once('"').unwrap().1.replace("&#38;", "&");
+    let form = visitor.open(&link).await;
+    assert_eq!(form.headline(), "Edit the rule.");
+    assert!(form.html.contains("type=\"hidden\" name=\"edited\""), "{}", form.html);
+
+    let filled: Vec<_> = url::form_urlencoded::parse(link.split_once('?').unwrap().1.as_bytes()).collect();
+    let mut fields: Vec<(&str, &str)> = filled.iter().map(|(name, value)| (&**name, &**value)).collect();
+    fields.retain(|(name, _)| changes.iter().all(|(changed, _)| changed != name));
+    visitor.send(FORM, &[&fields[..], changes, &[("add", "new")]].concat()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rule_is_added_in_one_step_or_the_form_says_why_not() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    let deny = async |image, add| admin.send(FORM, &[("effect", "deny"), ("image", image), ("add", add)]).await;
+
+    assert!(deny("library/demo", "").await.html.contains("It would have refused"));
+    assert!(deny("Demo", "new").await.html.contains("a character that is not allowed"));
+    // The second value confirms the doubts about another rule.
+    for add in ["new", "deny ghcr.io/**"] {
+        let html = deny("quay.io/**", add).await.html;
+        assert!(html.contains("No upstream stands for the host of quay.io/**"), "{html}");
+        assert!(html.contains("value=\"deny quay.io/**\">Add it anyway"), "{html}");
+    }
+    assert_eq!(listed(&admin).await, [""; 0]);
+
+    assert_eq!(deny("quay.io/**", "deny quay.io/**").await.location, LIST);
+    assert_eq!(deny("library/demo", "new").await.location, LIST);
+    let completed = format!("deny {}", world.full_name("library/demo"));
+    assert_eq!(listed(&admin).await, ["deny quay.io/**", &completed]);
+    assert_eq!(world.get(&roadstead, "manifests/1").await.status(), 403);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_warning_is_edited_and_then_turned_into_a_replacement() {
+    let world = World::new().await;
+    let hardened = Image::builder(2).layers(&[100]).build();
+    world.upstream.push("hardened/demo", TAG, &hardened);
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    let [name, target] = ["library/demo:1", "hardened/demo:1"].map(|image| world.full_name(image));
+    let warning = [("effect", "warn"), ("image", "library/demo:2"), ("instead", "hardened/demo:1"), ("add", "new")];
+    assert_eq!(admin.send(FORM, &warning).await.location, LIST);
+
+    assert_eq!(edit(&admin, "Edit", &[("image", "library/demo:1")]).await.location, LIST);
+    assert_eq!(listed(&admin).await, [format!("warn {name}")]);
+
+    assert_eq!(edit(&admin, "Replace now", &[]).await.location, LIST);
+    assert_eq!(listed(&admin).await, [format!("replace {name} with {target}")]);
+    assert_eq!(world.get(&roadstead, "manifests/1").await.headers()["docker-content-digest"], hardened.digest());
+}

@@ -1,0 +1,171 @@
+//! A request for an image, and the list of the images that its name may mean.
+
+use std::sync::Arc;
+
+use roadstead_base::limits::concurrency::{ClientKey, RequestSlots};
+use roadstead_base::telemetry::steps;
+use roadstead_metadata::snapshot::RegistryView;
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::rule::{Choice, ImageRules, Notice};
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
+use roadstead_proto::image::namespace::Namespace;
+use roadstead_proto::records::story::Step;
+use roadstead_proto::time::Timestamp;
+
+use super::denial::Denial;
+use super::permit::Permit;
+
+/// What a client asks a virtual registry for.
+#[derive(Debug, Clone)]
+pub struct ImageRequest {
+    /// The host in the name, or in the parameter `ns`.
+    pub host: Option<Namespace>,
+    /// Whether the name has no prefix, so that the client uses Roadstead as a mirror.
+    pub is_to_mirror: bool,
+    /// The name without prefix and host.
+    pub repository: RepositoryName,
+    /// The requested tag or digest. `None` if the client asks for the list of tags. If it asks for the referrers of a
+    /// manifest, this is the tag under which Roadstead caches them: `sha256-<hex>.referrers`.
+    pub reference: Option<Reference>,
+}
+
+/// One repository that a name may mean, at the upstreams that are asked for it in order.
+#[derive(Debug, Clone)]
+pub struct Candidate {
+    pub permit: Permit,
+    /// The requested tag or digest, or the tag that a replacement names.
+    pub reference: Option<Reference>,
+    /// Set if the candidate is on the list because a rule replaces the requested image.
+    pub replaced: Option<Arc<Replaced>>,
+    /// The group's rules for the full name at each upstream of `permit`. Empty if the group has none.
+    pub(super) rules: Vec<ImageRules>,
+}
+
+/// Describes how a rule replaces the requested image.
+#[derive(Debug)]
+pub struct Replaced {
+    /// The full name that the rule has matched.
+    pub original: String,
+    pub(super) notice: Notice,
+    pub(super) rule: usize,
+}
+
+/// The candidates of a request in order, at least one.
+#[derive(Debug, Clone)]
+pub struct Candidates {
+    pub request: ImageRequest,
+    /// The registry with all its upstreams.
+    pub registry: Arc<RegistryView>,
+    pub(super) list: Vec<Candidate>,
+    /// The rule that keeps an upstream off the list. If no candidate exists, this is the reason to report.
+    pub denial: Option<Arc<Denial>>,
+    /// The revision of the configuration that the list follows from.
+    pub revision: Revision,
+    pub(super) now: Timestamp,
+}
+
+impl ImageRequest {
+    /// The digest of the requested content, or of the manifest whose signatures or referrers are requested.
+    pub fn digest(&self) -> Option<Digest> {
+        match self.reference.as_ref()? {
+            Reference::Digest(digest) => Some(*digest),
+            Reference::Tag(tag) => tag.subject(),
+        }
+    }
+}
+
+impl Candidate {
+    pub fn tag(&self) -> Option<&Tag> {
+        self.reference.as_ref()?.tag()
+    }
+
+    /// The rules for the full name at one of the upstreams. `None` if the group has no rules.
+    pub fn rules_at(&self, upstream: UpstreamId) -> Option<&ImageRules> {
+        self.rules.get(self.permit.registry().upstreams.iter().position(|view| view.upstream.id == upstream)?)
+    }
+
+    /// The pin of the tag. A pinned candidate has only upstreams of one host.
+    pub fn pin(&self) -> Option<Choice<'_>> {
+        self.rules.first()?.pin(self.tag()?)
+    }
+
+    /// The manifest to look up: the pinned digest, or else the reference.
+    pub fn manifest(&self) -> Option<Reference> {
+        self.pin().map(|pin| Reference::Digest(pin.digest)).or_else(|| self.reference.clone())
+    }
+
+    /// The rule that refuses the image if `upstream` turns out to have it.
+    pub fn denial_at(&self, upstream: UpstreamId) -> Option<Denial> {
+        Some(Denial::of_group(self.rules_at(upstream)?.denial(self.tag())?, Some(upstream)))
+    }
+
+    /// The full name at the first upstream, with the tag.
+    pub fn full_name(&self) -> String {
+        let repository = self.permit.repository();
+        let first = self.permit.registry().upstreams.first();
+        let name = first.map_or_else(|| repository.to_string(), |view| view.full_name(repository));
+        self.tag().map_or(name.clone(), |tag| format!("{name}:{tag}"))
+    }
+
+    /// The warning that is sent with a manifest from `upstream`: that of a `warn` rule or a coming rule, else that the
+    /// image was replaced, else `chosen`, the warning of the rule that selected the digest.
+    pub fn notice<'a>(&'a self, upstream: UpstreamId, chosen: Option<&'a Notice>) -> Option<&'a Notice> {
+        let warning = self.rules_at(upstream)?.warning(self.tag()).map(|(_, notice)| notice);
+        let replaced = self.replaced.as_ref().filter(|_| self.tag().is_some());
+        warning.or(replaced.map(|replaced| &replaced.notice)).or(chosen)
+    }
+
+    /// Describes the candidate in sentences, for the story of a pull.
+    pub fn steps(&self) -> Vec<Step> {
+        let names = self.permit.registry().upstreams.iter().map(|view| view.upstream.settings.name.as_str());
+        let replaced = self.replaced.iter().map(|by| steps::replaced(&by.original, &self.full_name(), by.rule));
+        replaced.chain([steps::allowed(names)]).collect()
+    }
+}
+
+impl Candidates {
+    pub fn all(&self) -> &[Candidate] {
+        &self.list
+    }
+
+    /// The rules at each upstream of each candidate.
+    pub fn rules(&self) -> impl Iterator<Item = &ImageRules> {
+        self.list.iter().flat_map(|candidate| &candidate.rules)
+    }
+
+    /// The candidate with this repository, reduced to `upstream`. `None` if the name cannot mean that image.
+    pub fn at(&self, upstream: UpstreamId, repository: &RepositoryName) -> Option<Candidate> {
+        self.list.iter().filter(|one| one.permit.repository() == repository).find_map(|one| {
+            let permit = one.permit.at(one.permit.registry().upstream(upstream)?);
+            Some(Candidate { permit, rules: one.rules_at(upstream).into_iter().cloned().collect(), ..one.clone() })
+        })
+    }
+
+    /// Whether this list would give the answer that `used`, a candidate of an older list, got from `upstream`. With
+    /// `None`, the answer may be from any of its upstreams.
+    pub fn includes(&self, used: &Candidate, upstream: Option<UpstreamId>) -> bool {
+        let sources = used.permit.registry().upstreams.iter().map(|view| view.upstream.id);
+        sources.filter(|id| upstream.is_none_or(|upstream| upstream == *id)).all(|id| {
+            let same = self.at(id, used.permit.repository());
+            same.is_some_and(|new| new.manifest() == used.manifest() && new.denial_at(id).is_none())
+        })
+    }
+
+    /// Calls [`Permit::for_client`] for each candidate.
+    #[must_use]
+    pub fn for_client(self, client: &ClientKey, held: Option<&RequestSlots>) -> Self {
+        let of_client =
+            |one: Candidate| Candidate { permit: one.permit.for_client(client.clone(), held.cloned()), ..one };
+        Self { list: self.list.into_iter().map(of_client).collect(), ..self }
+    }
+
+    /// Describes the list in sentences, beginning at the candidate `first`.
+    pub fn steps(&self, first: usize) -> Vec<Step> {
+        let later = self.list[first + 1..].iter().filter(|_| self.request.digest().is_none());
+        let mut all = self.list[first].steps();
+        all.extend(self.denial.iter().map(steps::excluded).chain(later.map(|one| steps::else_means(&one.full_name()))));
+        all
+    }
+}

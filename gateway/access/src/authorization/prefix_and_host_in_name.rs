@@ -1,0 +1,99 @@
+//! Decides whether the first segments of a name are the prefix of a virtual registry and a host, or belong to the
+//! repository: `ci/quay.io/team/app` is `team/app` at `quay.io`, through the registry `ci`.
+
+use roadstead_base::oci::pull_path::RepositoryAddress;
+use roadstead_metadata::snapshot::{RegistryView, Snapshot};
+use roadstead_proto::configuration::registry::RegistryId;
+use roadstead_proto::configuration::upstream::is_public_or_cloud;
+use roadstead_proto::image::name::{self, RepositoryName};
+use roadstead_proto::image::namespace::Namespace;
+use roadstead_proto::image_reference::ImageReference;
+
+use super::candidate::ImageRequest;
+
+/// Splits `ci/team/app` into the registry with the prefix `ci`, and `team/app`. `None` if the first segment is no
+/// prefix, so that the whole name goes to the registry `mirror`. `ns` is the host that a mirror request names.
+pub fn split_prefix(
+    snapshot: &Snapshot,
+    name: &RepositoryName,
+    mirror: Option<RegistryId>,
+    ns: Option<&Namespace>,
+) -> Option<RepositoryAddress> {
+    let (prefix, rest) = name.as_str().split_once('/')?;
+    let id = *snapshot.prefixes.get(prefix)?;
+    if let Some(mirror) = mirror.filter(|mirror| *mirror != id).and_then(|mirror| snapshot.registries.get(&mirror)) {
+        let registry = snapshot.registries.get(&id).map(|view| &view.registry);
+        // Any maintainer can derive a prefix by naming a registry. That must not take names that an upstream owns.
+        let is_chosen =
+            registry.is_some_and(|one| one.chosen_prefix.as_ref().is_some_and(|own| own.as_str() == prefix));
+        if !is_chosen
+            && mirror.upstreams.iter().any(|view| view.other_group.is_none() && view.policy.owns_literally(name))
+        {
+            return None;
+        }
+        // With `ns`, the whole name may be a repository at that host. It cannot be if it has three segments at Docker
+        // Hub, or repeats the host. Accounts at public registries rarely look like a prefix without a hyphen.
+        let is_of_mirrors_group = registry.is_some_and(|one| one.group == mirror.registry.group);
+        let is_prefix_at = |host: &Namespace| {
+            let is_impossible = |(next, _)| host.is_docker_hub() || next == host.without_port();
+            rest.split_once('/').is_some_and(is_impossible)
+                || (is_of_mirrors_group && host.is_public() && !prefix.contains('-'))
+        };
+        if !ns.is_none_or(is_prefix_at) {
+            return None;
+        }
+    }
+    Some(RepositoryAddress { registry: Some(id), repository: rest.parse().ok()? })
+}
+
+/// Splits `quay.io/team/app` into host and path. As in Docker, the first segment is a host if it contains a dot. A name
+/// cannot contain a port, so the host also stands for the port that `ns` names, or for its only port at an upstream.
+///
+/// `None` if the name has no host, has another one than `ns`, or is a name such as `my.team/app` that an upstream owns.
+pub fn split_host(
+    registry: &RegistryView,
+    name: &RepositoryName,
+    ns: Option<&Namespace>,
+) -> Option<(Namespace, RepositoryName)> {
+    let (first, path) = name::split_host(name.as_str())?;
+    let written: Namespace = first.parse().ok()?;
+    let host = match ns {
+        Some(ns) if ns.is_same_registry(&written) || ns.without_port() == first => ns.clone(),
+        Some(_) => return None,
+        None if registry.hosts.contains_key(first) => written,
+        None if registry.upstreams.iter().any(|view| view.policy.owns(name)) => return None,
+        None => {
+            let hosts = registry.hosts.keys().filter_map(|host| host.split('/').next()?.parse::<Namespace>().ok());
+            let mut ports = hosts.filter(|host| host.without_port() == first);
+            ports.next().filter(|one| ports.all(|other| other == *one)).unwrap_or(written)
+        }
+    };
+    Some((host, path.parse().ok()?))
+}
+
+/// Reads a name that a person gave as a pull through `registry` would. Also returns the registry that the name selects,
+/// if it begins with Roadstead's address and a prefix. A host is taken for that address only if it is neither a
+/// well-known registry nor the host of an upstream.
+pub fn request_for(
+    snapshot: &Snapshot,
+    registry: &RegistryView,
+    image: ImageReference,
+) -> (Option<RegistryId>, ImageRequest) {
+    let with_host = |image: &ImageReference| match &image.namespace {
+        Some(host) => format!("{host}/{}", image.repository).parse().ok(),
+        None => Some(image.repository.clone()),
+    };
+    let may_be_own = image.namespace.as_ref().is_some_and(|host| {
+        let is_served = |any: &RegistryView| any.hosts.keys().any(|served| served.starts_with(host.as_str()));
+        !is_public_or_cloud(host) && !snapshot.registries.values().any(|any| is_served(any))
+    });
+    let image =
+        image.with_prefix(|prefix| snapshot.prefixes.get(prefix).copied().filter(|_| may_be_own)).unwrap_or(image);
+    let reference = Some(image.reference_or_latest());
+    let (host, repository) = match with_host(&image) {
+        Some(name) => split_host(registry, &name, None).map_or((None, name), |(host, path)| (Some(host), path)),
+        // The host has a port.
+        None => (image.namespace, image.repository),
+    };
+    (image.registry, ImageRequest { host, is_to_mirror: false, repository, reference })
+}

@@ -1,0 +1,121 @@
+//! Decides which principal may pull from which virtual registry.
+
+use std::sync::Arc;
+
+use roadstead_metadata::snapshot::{RegistryView, Snapshot};
+use roadstead_proto::configuration::registry::{Registry, RegistryId};
+use roadstead_proto::epoch::Revision;
+use roadstead_proto::records::statistics::account_label;
+
+use crate::authentication::Principal;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AccessError {
+    /// The registry does not exist, or belongs to another group. Clients cannot tell which.
+    UnknownRegistry,
+    /// The registry does not allow anonymous pulls.
+    SignIn,
+}
+
+/// The proof that a principal may pull from a registry.
+#[derive(Debug, Clone, Copy)]
+pub struct RegistryAccess<'a> {
+    pub registry: &'a Arc<RegistryView>,
+    principal: &'a Principal,
+    as_account: Option<&'a str>,
+    pub(super) revision: Revision,
+}
+
+/// Decides whether a principal may pull from a registry. If `anonymous_pull` is true, this client needs no credentials
+/// for any registry. That setting is meant for gateways that listen only on loopback.
+pub fn registry_access<'a>(
+    snapshot: &'a Snapshot,
+    principal: &'a Principal,
+    registry: RegistryId,
+    anonymous_pull: bool,
+) -> Result<RegistryAccess<'a>, AccessError> {
+    let registry = match (principal, snapshot.registries.get(&registry)) {
+        (_, Some(view)) if is_open(&view.registry, anonymous_pull) => view,
+        (Principal::Authenticated(signed), Some(view)) if signed.can_see(view.registry.group) => view,
+        // An anonymous client must not learn whether a registry exists.
+        (Principal::Anonymous, _) if !anonymous_pull => return Err(AccessError::SignIn),
+        _ => return Err(AccessError::UnknownRegistry),
+    };
+    Ok(RegistryAccess { registry, principal, as_account: None, revision: snapshot.revision })
+}
+
+/// Whether a registry allows anonymous pulls. `anonymous_pull` is the gateway-wide setting that allows them for all
+/// registries.
+pub fn is_open(registry: &Registry, anonymous_pull: bool) -> bool {
+    anonymous_pull || registry.anonymous_pull
+}
+
+impl<'a> RegistryAccess<'a> {
+    /// Lets the rules of another account apply, to explain a pull by another team.
+    #[must_use]
+    pub fn with_account(self, as_account: Option<&'a str>) -> Self {
+        Self { as_account, ..self }
+    }
+
+    /// The account that rules for teams are matched against. Account names are not unique across groups. A principal
+    /// from outside the registry's group therefore counts as anonymous, so that it cannot match a rule for a team of
+    /// the same name.
+    pub(super) fn account(&self) -> String {
+        let group = self.registry.registry.group;
+        let is_foreign = matches!(self.principal, Principal::Authenticated(signed) if !signed.can_see(group));
+        let name = if is_foreign { Principal::Anonymous.name() } else { self.principal.name() };
+        self.as_account.map_or_else(|| account_label(name.kind.label(), name.account), str::to_owned)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_proto::configuration::registry::{GroupId, TokenId};
+    use roadstead_proto::configuration::token::{Role, Token, TokenHash};
+    use roadstead_proto::time::Timestamp;
+
+    use super::*;
+    use crate::authentication::AuthenticatedPrincipal;
+
+    fn snapshot(open: bool) -> Snapshot {
+        let registry = Registry {
+            anonymous_pull: open,
+            ..Registry::new(RegistryId(1), GroupId(1), "default".into(), Revision(1), Timestamp(0))
+        };
+        let view = RegistryView::new(registry, Arc::default(), vec![], Default::default());
+        Snapshot { registries: [(RegistryId(1), Arc::new(view))].into_iter().collect(), ..Snapshot::default() }
+    }
+
+    fn token(group: u64, role: Role) -> Principal {
+        Principal::Authenticated(AuthenticatedPrincipal::of_token(&Arc::new(Token {
+            id: TokenId(1),
+            name: "t".into(),
+            hash: TokenHash([0; 32]),
+            group: GroupId(group),
+            role,
+            created_at: Timestamp(0),
+            expires_at: None,
+        })))
+    }
+
+    #[test]
+    fn only_principals_with_access_may_pull() {
+        use AccessError::{SignIn, UnknownRegistry};
+        let anonymous = Principal::Anonymous;
+        for (principal, registry, open_registry, open_gateway, expected) in [
+            (&anonymous, 1, false, true, None),
+            (&anonymous, 1, true, false, None),
+            (&anonymous, 1, false, false, Some(SignIn)),
+            (&anonymous, 2, false, false, Some(SignIn)),
+            (&anonymous, 2, false, true, Some(UnknownRegistry)),
+            (&token(1, Role::Reader), 1, false, false, None),
+            (&token(2, Role::Maintainer), 1, false, false, Some(UnknownRegistry)),
+            (&token(2, Role::Admin), 1, false, false, None),
+            (&token(1, Role::Admin), 2, false, false, Some(UnknownRegistry)),
+        ] {
+            let registry = RegistryId(registry);
+            let refusal = registry_access(&snapshot(open_registry), principal, registry, open_gateway).err();
+            assert_eq!(refusal, expected, "{principal:?} on {registry}");
+        }
+    }
+}

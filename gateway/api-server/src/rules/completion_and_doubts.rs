@@ -1,0 +1,154 @@
+//! Completes the short names of a new rule as a pull would, and looks for signs of a mistake in it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use roadstead_access::authentication::Principal;
+use roadstead_access::authorization::{self, ImageRequest, NoCandidate};
+use roadstead_api::DeniedImage;
+use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
+use roadstead_proto::configuration::rule::{Effect, ImagePattern, Rule, at_hub};
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag, split_host, split_tag};
+use roadstead_proto::image_reference::ImageReference;
+use roadstead_proto::limits;
+use roadstead_upstream::error::UpstreamAnswer;
+use roadstead_upstream::protocol::deadline::Deadline;
+use roadstead_upstream::requests::{list_requests, manifest_requests};
+
+use crate::adoption::work_limit::WorkLimit;
+use crate::call::ReportCall;
+use crate::error::ApiError;
+
+/// Checks a rule against the registries in which it would hold.
+pub(crate) struct RuleCheck<'a> {
+    pub(crate) call: &'a ReportCall,
+    pub(crate) snapshot: &'a Snapshot,
+    pub(crate) registries: Vec<&'a Arc<RegistryView>>,
+}
+
+/// What a name means with a prefix, and else what it means to a client that uses Roadstead as a mirror.
+fn meanings(registry: &Arc<RegistryView>, request: &ImageRequest) -> Vec<(Arc<UpstreamView>, RepositoryName)> {
+    let with_prefix = authorization::before_rules(registry, request);
+    if with_prefix.is_empty() {
+        return authorization::before_rules(registry, &ImageRequest { is_to_mirror: true, ..request.clone() });
+    }
+    with_prefix
+}
+
+impl RuleCheck<'_> {
+    pub(crate) async fn complete(&self, mut rule: Rule) -> Result<Rule, ApiError> {
+        rule.image =
+            self.full_name("image", rule.image.as_str()).await?.parse().map_err(|_| ApiError::invalid("image"))?;
+        if let Some((short, instead)) = rule.replacement_name().zip(rule.instead.as_ref()) {
+            let full = self.full_name("instead", short).await? + &instead.as_str()[short.len()..];
+            rule.instead = Some(full.parse().map_err(|_| ApiError::invalid("instead"))?);
+        }
+        Ok(rule)
+    }
+
+    /// The one full name that a pull of `pattern` can mean. A name with an unknown host stays as it is.
+    async fn full_name(&self, field: &'static str, pattern: &str) -> Result<String, ApiError> {
+        if self.registries.iter().any(|registry| registry.hosts.contains_key(pattern)) {
+            return Ok(format!("{pattern}/**"));
+        }
+        let with_prefix = pattern.split_once('/').filter(|(first, _)| self.snapshot.prefixes.contains_key(*first));
+        let pattern = with_prefix.map_or(pattern, |(_, rest)| rest);
+        let host = split_host(pattern);
+        let example = pattern.replace('*', "a").parse::<ImageReference>().ok();
+        let is_any_host = pattern.starts_with("**") || host.is_some_and(|(host, _)| host.contains('*'));
+        let Some(example) = example.filter(|_| !is_any_host) else { return Ok(pattern.to_owned()) };
+        let mut names = BTreeSet::new();
+        let mut work = WorkLimit::default();
+        for registry in &self.registries {
+            let (_, request) = authorization::request_for(self.snapshot, registry, example.clone());
+            // The path is what remains of the pattern without Roadstead's address, a prefix and a host.
+            let is_completed = request.repository.as_str().starts_with("library/") && !pattern.contains("library/");
+            let segments = request.repository.as_str().split('/').count() - usize::from(is_completed);
+            let path = pattern.rmatch_indices('/').nth(segments - 1).map_or(pattern, |(at, _)| &pattern[at + 1..]);
+            for (view, repository) in work.run(|| meanings(registry, &request)).await.unwrap_or_default() {
+                names.insert(match repository == request.repository {
+                    _ if view.is_hub() => at_hub(path),
+                    true => format!("{}/{path}", view.host),
+                    // The upstream's address has a path, which the pattern already contains.
+                    false => pattern.to_owned(),
+                });
+            }
+        }
+        let mut names = Vec::from_iter(names);
+        match names.len() {
+            1 => Ok(names.remove(0)),
+            _ if names.iter().all(|name| name != pattern) && !names.is_empty() => Err(ApiError::field(
+                field,
+                format_args!("`{pattern}` can mean several images; write {}", names.join(" or ")),
+            )),
+            _ => Ok(pattern.to_owned()),
+        }
+    }
+
+    /// Questions a host without an upstream, and a replacement or a pinned digest that cannot be pulled. A replacement
+    /// with a wildcard is tried for `pulled`, an image that the rule would have applied to.
+    pub(crate) async fn doubts(&self, rule: &Rule, pulled: Option<&DeniedImage>) -> Vec<String> {
+        let serves = |registry: &RegistryView, name: &ImagePattern| {
+            registry.upstreams.iter().any(|view| name.may_be_at(&view.host))
+        };
+        let affected: Vec<_> = self.registries.iter().filter(|one| serves(one, &rule.image)).collect();
+        if affected.is_empty() {
+            return vec![format!(
+                "No upstream stands for the host of {}, so the rule matches no pull.",
+                rule.image.as_str()
+            )];
+        }
+        if let Some(digest) = rule.digest.filter(|_| rule.effect == Effect::Pin) {
+            let reason = self.why_missing(affected[0], rule.image.as_str(), Some(Reference::Digest(digest))).await;
+            return Vec::from_iter(reason.map(|reason| format!("The digest {digest} {reason}.")));
+        }
+        let Some(target) = rule.replacement_name() else { return Vec::new() };
+        if let Some(lacking) =
+            affected.iter().find(|registry| target.parse().is_ok_and(|target| !serves(registry, &target)))
+        {
+            let name = &lacking.registry.name;
+            return vec![format!(
+                "Registry `{name}` has no upstream for {target}, so it would refuse these pulls. Add the upstream there, or narrow \
+                 the rule to another registry."
+            )];
+        }
+        let tag = rule.instead.as_ref().and_then(|instead| split_tag(instead.as_str()).1);
+        let tag = tag.or(rule.tag.as_ref().map(|tag| tag.as_str())).and_then(|tag| tag.parse::<Tag>().ok());
+        let of_pulled = pulled.filter(|_| target.contains('*')).and_then(|pulled| rule.replacement_of(&pulled.image));
+        let target = of_pulled.as_deref().unwrap_or(target);
+        let reason = self.why_missing(affected[0], target, tag.clone().map(Reference::Tag)).await;
+        let tag = tag.map(|tag| format!(":{tag}")).unwrap_or_default();
+        Vec::from_iter(reason.map(|reason| format!("The replacement {target}{tag} {reason}.")))
+    }
+
+    /// Asks the upstreams for a manifest of an image, or for its list of tags. `None` if it exists or has a wildcard.
+    async fn why_missing(&self, registry: &RegistryView, name: &str, reference: Option<Reference>) -> Option<String> {
+        let caller = Principal::Authenticated(self.call.caller.clone());
+        let access = authorization::registry_access(self.snapshot, &caller, registry.registry.id, false).ok()?;
+        let (_, request) = authorization::request_for(self.snapshot, registry, name.parse().ok()?);
+        let request = ImageRequest { reference, ..request };
+        let candidates = match authorization::candidates(&access, request, self.call.now()) {
+            Ok(candidates) => candidates,
+            Err(NoCandidate::Denied(denial)) => return Some(format!("is denied: {denial}")),
+            Err(NoCandidate::UnknownHost(_)) => return None,
+        };
+        let (candidate, client) = (&candidates.all()[0], &self.call.services.client);
+        let (repository, deadline) =
+            (candidate.permit.repository(), Deadline::of_one(candidate.permit.requester(), limits::LIST_TIMEOUT));
+        let mut reason = "does not exist".to_owned();
+        for view in &candidate.permit.registry().upstreams {
+            let answer = match &candidate.reference {
+                Some(reference) => manifest_requests::head(client, view, repository, reference, &deadline)
+                    .await
+                    .map(|found| found.map(drop)),
+                None => list_requests::tags(client, view, repository, &deadline).await.map(|found| found.map(drop)),
+            };
+            match answer {
+                Ok(UpstreamAnswer::Here(())) => return None,
+                Ok(UpstreamAnswer::NotHere(_)) => {}
+                Err(fault) => reason = format!("could not be looked up: {fault}"),
+            }
+        }
+        Some(reason)
+    }
+}

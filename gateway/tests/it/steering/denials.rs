@@ -1,0 +1,68 @@
+//! What a client gets for a name or tag that a rule refuses.
+
+use serde_json::{Value, json};
+
+use super::{HARDENED, HUB, SHOP, image, with_one_upstream, with_python};
+
+#[tokio::test]
+async fn a_denial_does_not_hand_the_name_to_the_next_upstream() {
+    for is_cached in [false, true] {
+        let office = with_python().await;
+        let denied = image(3);
+        office.world.upstreams[HUB].push("team/app", "1", &denied);
+        office.world.upstreams[HARDENED].push("team/app", "1", &image(4));
+        office.world.upstreams[HARDENED].push("team/other", "1", &image(5));
+        if is_cached {
+            office.pull_as(SHOP, "all/team/app:1").await;
+        }
+        office.add_rule("deny docker.io/team/**").await;
+        for path in [
+            "manifests/1".to_owned(),
+            format!("manifests/{}", denied.digest()),
+            format!("blobs/{}", denied.images()[0].layers()[0].digest()),
+            "tags/list".to_owned(),
+        ] {
+            let refused = office.request_as(SHOP, &format!("all/team/app/{path}")).await;
+            assert!(refused.status == 403 && refused.message().contains("rule 1 of the group"), "{path}: {refused:?}");
+        }
+        assert_eq!(office.pull_as(SHOP, "all/dhi.io/team/app:1").await.digest(), image(4).digest());
+        assert_eq!(office.pull_as(SHOP, "all/team/other:1").await.digest(), image(5).digest(), "Docker Hub lacks it");
+    }
+}
+
+#[tokio::test]
+async fn a_tag_list_omits_denied_tags_and_tags_that_were_seen_and_are_held() {
+    let office = with_one_upstream().await;
+    for (seed, tag) in [(1, "1"), (2, "denied"), (3, "held"), (4, "unseen")] {
+        office.world.upstream().push("app", tag, &image(seed));
+    }
+    office.pull_as(SHOP, "app:1").await;
+    office.until_recorded(&image(1)).await;
+    office.wait_days(4).await;
+    office.add_rule("deny corp.example/app:denied").await;
+    office.add_rule("cooldown ** 3d strict").await;
+    assert_eq!(office.request_as(SHOP, "app/manifests/held").await.status, 403);
+
+    let list: Value = serde_json::from_slice(&office.request_as(SHOP, "app/tags/list").await.body).unwrap();
+    assert_eq!(list["tags"], json!(["1", "unseen"]));
+}
+
+#[tokio::test]
+async fn a_tag_list_has_only_the_allowed_tags_of_a_denied_image() {
+    let office = with_one_upstream().await;
+    office.world.upstream().push("app", "1", &image(1));
+    office.world.upstream().push("app", "2", &image(2));
+    office.add_rule("deny corp.example/app").await;
+    office.add_rule("allow corp.example/app:1").await;
+    let list: Value = serde_json::from_slice(&office.request_as(SHOP, "app/tags/list").await.body).unwrap();
+    assert_eq!(list["tags"], json!(["1"]));
+}
+
+#[tokio::test]
+async fn a_denied_official_image_is_explained_as_denied() {
+    let office = with_python().await;
+    office.add_rule("deny docker.io/library/python:3.9").await;
+    assert_eq!(office.request_as(SHOP, "all/python/manifests/3.9").await.status, 403);
+    let explained = office.explained("python:3.9").await;
+    assert_eq!(explained["name"], "docker.io/library/python", "{explained}");
+}

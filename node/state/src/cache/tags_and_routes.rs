@@ -1,0 +1,145 @@
+//! Records an upstream's answer for a tag, the tag's history, and which upstream serves a name in a virtual registry.
+
+use roadstead_proto::cache::entry::{ContentKind, EntryRef, Route, TagEntry, TagKey};
+use roadstead_proto::cache::lease::{LeaseKey, TagVerdict};
+use roadstead_proto::cache::recheck_interval::Absence;
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::image::name::Tag;
+use roadstead_proto::metadata::outcome::{Changed, Outcome};
+use roadstead_proto::metadata::row::Indexed;
+use roadstead_proto::time::Timestamp;
+
+use super::entry_index::{self, IndexPosition};
+use super::last_used;
+use crate::rows::{load, store};
+use crate::table::{self, Table};
+use crate::{ApplyError, Context, read};
+
+pub(super) fn record_tag(
+    context: &mut Context<'_>,
+    upstream: &Upstream,
+    entry: &EntryRef,
+    tag: &Tag,
+    verdict: &TagVerdict,
+) -> Result<(), ApplyError> {
+    let now = context.counters.now;
+    let key = table::tag_key(upstream.id, &entry.repository, tag);
+    let before: Option<TagEntry> = load(context.rows, Table::Tags, &key)?;
+    let position = before.as_ref().map(IndexPosition::from);
+    let current = before.clone().filter(|tag| tag.upstream_epoch == upstream.epoch);
+    match verdict {
+        TagVerdict::NotHere { forbidden, registry } => {
+            if let Some(registry) = *registry {
+                record_absence(
+                    context,
+                    upstream,
+                    TagKey { registry, repository: entry.repository.clone(), tag: tag.clone() },
+                )?;
+            }
+            if let Some(mut tag_entry) = current {
+                // The upstream no longer has the tag, but the cached copy may be served for a grace period after
+                // `gone_since`. If the upstream forbids access, `gone_since` is set to zero, which ends that period at
+                // once.
+                let since =
+                    if *forbidden { Timestamp(0) } else { tag_entry.gone_since.map_or(now, |since| since.min(now)) };
+                tag_entry.checked_at = now;
+                if tag_entry.gone_since.replace(since) != Some(since) {
+                    context.changed(Changed::Tag(entry.clone(), Box::new(tag_entry.clone())));
+                }
+                store(context.rows, Table::Tags, &key, &tag_entry)?;
+            } else if tag.subject().is_some() {
+                store(context.rows, Table::MissingSignatures, &key, &TagEntry::missing(upstream.epoch))?;
+            }
+        }
+        TagVerdict::Names { digest, upstream_etag, registry, not_here, routing, age, group } => {
+            let checked_at = now.before(*age);
+            // This check of the tag happened `age` ago and is recorded late. It is ignored if the stored check is
+            // newer. A stored time in the future comes from a wrong clock, and does not count as newer.
+            if !age.is_zero()
+                && current.as_ref().is_some_and(|current| (checked_at..=now).contains(&current.checked_at))
+            {
+                return Ok(());
+            }
+            let moved = current.as_ref().is_none_or(|tag| tag.digest != *digest);
+            let confirmed = TagEntry::confirmed(before.as_ref(), *digest, upstream.epoch, now);
+            let tag_entry = TagEntry { checked_at, upstream_etag: upstream_etag.clone(), ..confirmed };
+            store(context.rows, Table::Tags, &key, &tag_entry)?;
+            context.rows.delete(Table::MissingSignatures, &key)?;
+            let earlier = before.iter().flat_map(|before| before.history.iter());
+            for dropped in earlier.filter(|seen| !tag_entry.history.contains(seen)) {
+                context.rows.delete(Table::Parents, &table::parent_key(&dropped.digest, entry))?;
+            }
+            if moved {
+                context.rows.put(Table::Parents, &table::parent_key(digest, entry), &[])?;
+            }
+            if moved || current.is_some_and(|tag| tag.gone_since.is_some()) {
+                context.changed(Changed::Tag(entry.clone(), Box::new(tag_entry.clone())));
+            }
+            last_used::add_group(context, entry, *group)?;
+            let row = Indexed {
+                kind: ContentKind::Manifest,
+                descriptors: 0,
+                other_group: entry_index::other_group(upstream, *group),
+            };
+            entry_index::entry_recorded(context, entry, row, position, IndexPosition::from(&tag_entry))?;
+            if let Some(registry) = *registry {
+                let route_key = TagKey { registry, repository: entry.repository.clone(), tag: tag.clone() };
+                let route: Option<Route> = load(context.rows, Table::Routes, &table::route_key(&route_key))?;
+                let absences =
+                    route.filter(|route| route.routing == *routing).map(|route| route.not_here).unwrap_or_default();
+                let absence = |id: &UpstreamId| {
+                    let times =
+                        absences.iter().find(|absence| absence.upstream == *id).map_or(0, |absence| absence.times);
+                    Absence { upstream: *id, asked_at: checked_at, times: times.saturating_add(1) }
+                };
+                let not_here = not_here.iter().map(absence).collect();
+                let route = Route { served: entry.clone(), previous: None, not_here, routing: *routing };
+                record_route(context, &route_key, &route)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Stores a route, if the tag that it leads to is cached or is being downloaded.
+pub(crate) fn record_route(context: &mut Context<'_>, key: &TagKey, route: &Route) -> Result<Outcome, ApplyError> {
+    let is_fetched = read::lease(context.rows, &LeaseKey::Manifest(route.served.clone()))?.is_some();
+    if is_fetched || leads_to_tag(context, route)? {
+        let row = table::route_key(key);
+        let previous = match load::<Route>(context.rows, Table::Routes, &row)? {
+            Some(old) if old.served == route.served => old.previous,
+            Some(old) if may_be_held(context, key, &old.served)? => old.previous.or(Some(old.served)),
+            old => old.map(|old| old.served),
+        };
+        store(context.rows, Table::Routes, &row, &Route { previous, ..route.clone() })?;
+    }
+    Ok(Outcome::Done)
+}
+
+/// Whether a cooldown may have kept all digests of the tag `entry` from the clients of the registry so far.
+fn may_be_held(context: &Context<'_>, key: &TagKey, entry: &EntryRef) -> Result<bool, ApplyError> {
+    let Some(tag) = entry.reference.tag() else { return Ok(false) };
+    let rules = context.group(context.registry(key.registry)?.group)?.rules.to_vec();
+    let longest = rules.iter().filter_map(|rule| rule.delay).max();
+    let history = read::tag_entry(context.rows, entry.upstream, &entry.repository, tag)?.map(|row| row.history);
+    Ok(history.is_some_and(|all| all.iter().all(|seen| Some(context.counters.now.since(seen.first_seen_at)) < longest)))
+}
+
+/// Whether the tag that `route` leads to is cached.
+pub(crate) fn leads_to_tag(context: &Context<'_>, route: &Route) -> Result<bool, ApplyError> {
+    Ok(route.served.reference.tag().is_some() && read::has_entry(context.rows, &route.served)?)
+}
+
+/// Records that `upstream` was asked for a tag again and still does not have it. This updates the tag's `Route`, the
+/// stored result of asking a virtual registry's upstreams in order.
+fn record_absence(context: &mut Context<'_>, upstream: &Upstream, tag_key: TagKey) -> Result<(), ApplyError> {
+    let key = table::route_key(&tag_key);
+    let Some(mut route) = load::<Route>(context.rows, Table::Routes, &key)? else { return Ok(()) };
+    if let Some(absence) = route.not_here.iter_mut().find(|absence| absence.upstream == upstream.id) {
+        absence.asked_at = context.counters.now;
+        absence.times = absence.times.saturating_add(1);
+        store(context.rows, Table::Routes, &key, &route)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,78 @@
+//! The rows that lead from a manifest to its tags and indexes, and from a name to the tag that it gets.
+
+use roadstead_proto::cache::entry::{ContentKind, EntryRef, Route, TagKey};
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::query::DigestTagsQuery;
+use roadstead_state::read;
+use roadstead_state::table::Table;
+
+use crate::world::{World, by_digest, tag};
+
+fn with_upstream() -> (World, UpstreamId) {
+    let mut world = World::new();
+    let registry = world.registry("1", "ci");
+    let upstream = world.upstream(registry, "a");
+    (world, upstream)
+}
+
+/// The digests through which tags of `app` have led to a manifest.
+fn tagged_as(world: &World, upstream: UpstreamId, manifest: &[u8]) -> Vec<Digest> {
+    let digest = Some(Digest::sha256(manifest));
+    let query = DigestTagsQuery { upstreams: vec![upstream], repository: "app".parse().unwrap(), digest };
+    let found = read::digest_tags(&world.rows, &query).unwrap().tags;
+    found.iter().filter(|one| one.tag.is_some()).map(|one| one.digest).collect()
+}
+
+#[test]
+fn the_parents_of_a_manifest_are_removed_with_their_index_or_tag() {
+    let (mut world, upstream) = with_upstream();
+    let image = tag(upstream, "app", "1");
+    world.pull_index(&image, b"old index", &[b"platform"]);
+    world.pull_index(&image, b"new index", &[b"platform"]);
+    assert_eq!(world.rows_in(Table::Parents), 4);
+    assert_eq!(tagged_as(&world, upstream, b"platform").len(), 2);
+
+    world.propose(Command::PurgeEntry(by_digest(upstream, "app", b"old index"))).unwrap();
+    assert_eq!(tagged_as(&world, upstream, b"platform"), [Digest::sha256(b"new index")]);
+    world.propose(Command::PurgeEntry(by_digest(upstream, "app", b"new index"))).unwrap();
+    assert_eq!(world.rows_in(Table::Parents), 2, "the history of the tag still has both indexes");
+    world.propose(Command::PurgeEntry(image)).unwrap();
+    assert_eq!(world.rows_in(Table::Parents), 0);
+}
+
+#[test]
+fn a_digest_that_leaves_the_history_of_a_tag_loses_that_parent() {
+    let (mut world, upstream) = with_upstream();
+    let image = tag(upstream, "app", "1");
+    for number in 0..60_u8 {
+        world.pull(&image, &[number], ContentKind::Manifest);
+    }
+    let row = read::tag_entry(&world.rows, upstream, &image.repository, &"1".parse().unwrap()).unwrap().unwrap();
+    assert!(row.history.len() < 60);
+    assert_eq!(world.rows_in(Table::Parents), row.history.len());
+}
+
+#[test]
+fn a_route_remembers_the_tag_that_the_name_got_before() {
+    let mut world = World::new();
+    let registry = world.registry("1", "ci");
+    let [own, hub] = ["own", "hub"].map(|host| world.upstream(registry, host));
+    let (private, official) = (tag(own, "app", "1"), tag(hub, "library/app", "1"));
+    world.pull(&private, b"private", ContentKind::Manifest);
+    world.pull(&official, b"official", ContentKind::Manifest);
+    let key = TagKey { registry, repository: "app".parse().unwrap(), tag: "1".parse().unwrap() };
+    let mut record = |served: &EntryRef| {
+        let route = Route { served: served.clone(), previous: None, not_here: Vec::new(), routing: world.revision };
+        world.propose(Command::RecordRoute(key.clone(), route)).unwrap();
+        let stored = read::route(&world.rows, &key).unwrap().unwrap();
+        (stored.served, stored.previous)
+    };
+
+    assert_eq!(record(&official), (official.clone(), None));
+    let taken_over = (private.clone(), Some(official));
+    assert_eq!(record(&private), taken_over);
+    assert_eq!(record(&private), taken_over, "the same answer again forgets nothing");
+    assert_eq!(record(&tag(hub, "app", "1")), taken_over, "a route to a tag that is not cached is ignored");
+}

@@ -1,0 +1,82 @@
+//! Decides whether adding an upstream to a registry changes what working pulls get. Commands and forms say so first, and
+//! ask for a confirmation.
+
+use roadstead_proto::configuration::upstream::UpstreamSettings;
+
+use super::registry::FullRegistry;
+use super::upstream::FullUpstream;
+
+/// Describes the pulls that change if `new` becomes the last upstream of `registry`. `None` if it is asked only for
+/// names that fail today. `all` includes the upstreams of the registry.
+pub fn pulls_changed_by(new: &UpstreamSettings, registry: &FullRegistry, all: &[FullUpstream]) -> Option<String> {
+    let linked = all.iter().filter(|one| registry.link_to(one.common.id).is_some()).filter_map(FullUpstream::naming);
+    let (hubs, mut others): (Vec<_>, Vec<_>) = linked.partition(UpstreamSettings::is_docker_hub);
+    let with_port =
+        others.iter().map(UpstreamSettings::host).find(|host| host.starts_with(&format!("{}:", new.host())));
+    others.retain(|other| !other.needs_host() && other.owns.patterns().is_empty());
+    let has_official_images = registry.official_images && hubs.iter().any(|hub| !hub.needs_host());
+    let owned: Vec<_> = new.owns.patterns().iter().map(|pattern| pattern.as_str()).collect();
+    let name = &new.name;
+    if !owned.is_empty() && (!hubs.is_empty() || !others.is_empty()) {
+        Some(format!("the names {} would come only from `{name}`", owned.join(", ")))
+    } else if let Some(host) = with_port {
+        Some(format!("names that begin with {} would come from `{name}`, and no longer from {host}", new.host()))
+    } else if new.is_docker_hub() {
+        (hubs.is_empty() && !others.is_empty()).then(|| {
+            format!("Docker mirrors would get their images only from `{name}`, and no longer from `{}`", others[0].name)
+        })
+    } else if !new.needs_host() && owned.is_empty() && new.namespaces().any(|host| host.is_public()) {
+        Some(format!("names without a host would be looked up at `{name}`, where strangers may register them"))
+    } else {
+        (has_official_images && !new.needs_host()).then(|| {
+            format!(
+                "names of one word, such as python, would be looked up at `{name}` before Docker Hub's official images"
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{RegistryUpstream, Upstream};
+
+    /// Parses `HOST`, `HOST host-only` or `HOST owns`.
+    fn upstream(id: u64, text: &str) -> FullUpstream {
+        let (host, option) = text.split_once(' ').unwrap_or((text, ""));
+        FullUpstream {
+            common: Upstream { id, name: host.to_owned(), url: format!("https://{host}"), ..Upstream::default() },
+            host_only: option == "host-only",
+            owns: Vec::from_iter((option == "owns").then(|| "team/**".to_owned())),
+            ..FullUpstream::default()
+        }
+    }
+
+    #[test]
+    fn only_an_upstream_that_can_take_over_a_name_changes_pulls() {
+        for (linked, official_images, new, expected) in [
+            (&["docker.io"][..], true, "a.example", Some("names of one word")),
+            (&["docker.io"], false, "a.example", None),
+            (&["docker.io"], true, "a.example host-only", None),
+            (&["docker.io host-only"], true, "a.example", None),
+            (&["b.example"], true, "a.example", None),
+            (&["docker.io"], false, "a.example owns", Some("the names team/** would come only from `a.example`")),
+            (&["b.example host-only"], false, "a.example owns", None),
+            (&["a.example:5050"], false, "a.example host-only", Some("no longer from a.example:5050")),
+            (&[], false, "quay.io", Some("where strangers may register them")),
+            (&["docker.io"], true, "quay.io host-only", None),
+            (&["a.example"], false, "docker.io", Some("and no longer from `a.example`")),
+            (&["a.example owns", "quay.io host-only"], true, "docker.io", None),
+            (&["a.example", "docker.io"], true, "docker.io", None),
+        ] {
+            let mut all: Vec<_> = (1..).zip(linked).map(|(id, text)| upstream(id, text)).collect();
+            let link = |one: &FullUpstream| RegistryUpstream { id: 0, position: 0, upstream_id: one.common.id };
+            let registry_upstreams = all.iter().map(link).collect();
+            let registry = FullRegistry { official_images, registry_upstreams, ..FullRegistry::default() };
+            all.push(upstream(9, "unlinked.example"));
+            let change = pulls_changed_by(&upstream(10, new).naming().unwrap(), &registry, &all);
+            assert_eq!(change.is_some(), expected.is_some(), "{new} after {linked:?}: {change:?}");
+            assert!(change.unwrap_or_default().contains(expected.unwrap_or_default()), "{new} after {linked:?}");
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! The rules and pins of a group, validated and prepared so that a pull does little work: rules are sorted, pins are
+//! indexed by name, and warning texts are built in advance.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::{self, Write as _};
+use std::sync::Arc;
+
+use super::definition::{Effect, Rule, RulesError};
+use super::patterns::Replacement;
+use super::precedence::precedence;
+use crate::image::name::{Tag, split_host};
+use crate::image::namespace::{HUB, Namespace};
+use crate::limits;
+
+/// The start of a `Warning` header (distribution specification, "Warnings").
+const WARNING_START: &str = "299 - \"";
+
+/// The rules of a group, at most [`limits::GROUP_RULES_MAX`], and any number of pins. Clones share them.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct GroupRules(Option<Arc<Prepared>>);
+
+#[derive(Debug, PartialEq, Eq)]
+struct Prepared {
+    /// The most specific rule first.
+    rules: Vec<GroupRule>,
+    /// By full name, and sorted by tag.
+    pins: BTreeMap<String, Arc<[GroupRule]>>,
+}
+
+/// A rule or pin, with its place in the list of its group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupRule {
+    pub rule: Rule,
+    /// The position in [`GroupRules::to_vec`], from 1.
+    pub number: usize,
+    replacement: Option<Replacement>,
+    /// The warning that a client gets when this rule affects its pull. For a `cooldown` rule, which requires a minimum
+    /// age of images, it is sent only if a younger image has to be served.
+    pub notice: Notice,
+    /// The warning that clients get before the rule's start date, to announce the rule.
+    pub(super) announcement: Notice,
+}
+
+/// A `Warning` header that tells a client how a rule affects its successful pull.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Notice(Arc<str>);
+
+impl Notice {
+    fn new(rule: &Rule, number: usize, what: &str) -> Self {
+        let mut text = format!("{what} by rule {number} of the group ({rule})");
+        if let Some(reason) = &rule.reason {
+            let _ = write!(text, ": {reason}");
+        }
+        if let Some(instead) = rule.instead.as_ref().filter(|_| rule.effect != Effect::Replace) {
+            let _ = write!(text, "; use {instead} instead");
+        }
+        // The distribution specification allows 4,096 bytes of warnings, and a character takes up to four bytes.
+        let text: String = text.chars().take(1000).collect();
+        Self(format!("{WARNING_START}{}\"", text.replace(['"', '\\'], "'")).into())
+    }
+
+    /// The value of the `Warning` header.
+    pub fn header(&self) -> &str {
+        &self.0
+    }
+
+    pub fn text(&self) -> &str {
+        &self.0[WARNING_START.len()..self.0.len() - 1]
+    }
+}
+
+impl GroupRule {
+    fn new(number: usize, rule: Rule, replacement: Option<Replacement>) -> Self {
+        let (now, later) = match rule.effect {
+            Effect::Deny => ("is refused", "will be refused"),
+            Effect::Replace => ("is replaced", "will be replaced"),
+            Effect::Pin => ("is pinned", "will be pinned"),
+            Effect::Cooldown => {
+                ("is new, and no older one is known, so it is not held", "will be held while it is new")
+            }
+            Effect::Warn | Effect::Allow | Effect::Release => ("is discouraged", "will be discouraged"),
+        };
+        let [notice, announcement] = [now, later].map(|what| Notice::new(&rule, number, &format!("this image {what}")));
+        Self { rule, number, replacement, notice, announcement }
+    }
+
+    /// The full name that a `replace` rule serves instead of `name`, which must match the rule. `None` for other
+    /// effects.
+    pub fn replacement(&self, name: &str) -> Option<String> {
+        self.replacement.as_ref().map(|replacement| replacement.name_for(name))
+    }
+
+    /// The tag that a `replace` rule serves. `None` if the rule keeps the requested tag, or has another effect.
+    pub fn replacement_tag(&self) -> Option<&Tag> {
+        self.replacement.as_ref()?.tag.as_ref()
+    }
+}
+
+/// Formats as `rule 2 of the group (deny quay.io/**)`.
+impl fmt::Display for GroupRule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "rule {} of the group ({})", self.number, self.rule)
+    }
+}
+
+impl GroupRules {
+    /// # Errors
+    /// If there are too many rules or replacements, if a name is not a full name, or if a rule is invalid.
+    pub fn new(all: Vec<Rule>) -> Result<Self, RulesError> {
+        if all.iter().filter(|rule| rule.effect != Effect::Pin).count() > limits::GROUP_RULES_MAX {
+            return Err(RulesError::TooMany(limits::GROUP_RULES_MAX));
+        }
+        let replacing: Vec<Rule> = all.iter().filter(|rule| rule.effect == Effect::Replace).cloned().collect();
+        let mut rules = Vec::new();
+        let mut pins_by_tag = BTreeMap::new();
+        for (number, rule) in (1..).zip(all) {
+            let replacement = check(&rule, &replacing).map_err(|reason| RulesError::Rule(number, reason))?;
+            match rule.tag.as_ref().filter(|_| rule.effect == Effect::Pin) {
+                Some(tag) => drop(pins_by_tag.insert((rule.image.as_str().to_owned(), tag.as_str().to_owned()), rule)),
+                None => rules.push(GroupRule::new(rules.len() + 1, rule, replacement)),
+            }
+        }
+        let mut pins = BTreeMap::<String, Vec<GroupRule>>::new();
+        for (number, ((name, _), pin)) in (rules.len() + 1..).zip(pins_by_tag) {
+            pins.entry(name).or_default().push(GroupRule::new(number, pin, None));
+        }
+        rules.sort_by_key(|one| Reverse(precedence(&one.rule)));
+        let pins: BTreeMap<_, _> = pins.into_iter().map(|(name, pins)| (name, pins.into())).collect();
+        Ok(Self((!rules.is_empty() || !pins.is_empty()).then(|| Arc::new(Prepared { rules, pins }))))
+    }
+
+    /// The rules in the given order, followed by the pins in the order of their names.
+    pub fn to_vec(&self) -> Vec<Rule> {
+        let pins = self.0.iter().flat_map(|prepared| prepared.pins.values()).flat_map(|pins| pins.iter());
+        let mut all: Vec<_> = self.by_precedence().iter().chain(pins).collect();
+        all.sort_by_key(|one| one.number);
+        all.into_iter().map(|one| one.rule.clone()).collect()
+    }
+
+    /// The rules and pins that `keeps` accepts. It may rename the registry of a rule.
+    #[must_use]
+    pub fn filtered(&self, keeps: impl FnMut(&mut Rule) -> bool) -> Self {
+        let mut all = self.to_vec();
+        all.retain_mut(keeps);
+        Self::new(all).expect("any part of a valid list is valid")
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// The rules without the pins, the most specific first.
+    pub(super) fn by_precedence(&self) -> &[GroupRule] {
+        self.0.as_ref().map_or(&[], |prepared| &prepared.rules)
+    }
+
+    pub(super) fn pins_of(&self, name: &str) -> Option<Arc<[GroupRule]>> {
+        self.0.as_ref()?.pins.get(name).cloned()
+    }
+}
+
+/// Validates one rule of a group. `replacing` are all `replace` rules of the group.
+fn check(rule: &Rule, replacing: &[Rule]) -> Result<Option<Replacement>, String> {
+    let replacement = rule.check()?;
+    let image = rule.image.as_str();
+    if !image.starts_with("**") {
+        check_full_name("image", image)?;
+    }
+    let Some(target) = rule.replacement_name() else { return Ok(replacement) };
+    check_full_name("instead", target)?;
+    // If several patterns match a name, the longest of their literal starts begins with all the others.
+    let may_overlap = |other: &&Rule| {
+        let is_pattern = other.image.as_str().contains('*');
+        other.image == rule.image || (is_pattern && image.starts_with(other.image.literal_start()))
+    };
+    let targets: BTreeSet<_> = replacing.iter().filter(may_overlap).map(Rule::replacement_name).collect();
+    if targets.len() > limits::REPLACEMENTS_MAX {
+        return Err(format!("image would have more than {} different replacements", limits::REPLACEMENTS_MAX));
+    }
+    Ok(replacement)
+}
+
+/// Checks that a name or pattern has a host, and that an image of Docker Hub has the one spelling that pulls have.
+fn check_full_name(field: &str, name: &str) -> Result<(), String> {
+    let Some((host, path)) = split_host(name) else {
+        return Err(format!("{field} must be a full name with a host, such as {}", at_hub(name)));
+    };
+    if Namespace::host(host).is_ok_and(|host| host.is_docker_hub()) && name != at_hub(path) {
+        return Err(format!("{field} must be written as {}", at_hub(path)));
+    }
+    Ok(())
+}
+
+/// The full name of a repository or pattern at Docker Hub, where a name of one word is below `library/`.
+pub fn at_hub(path: &str) -> String {
+    let is_one_word = !path.contains('/') && !path.contains("**");
+    format!("{HUB}/{}{path}", if is_one_word { "library/" } else { "" })
+}
+
+#[cfg(test)]
+#[path = "group_rules_tests.rs"]
+mod tests;

@@ -1,0 +1,186 @@
+//! Selects the rules of a group that match a client and an image, and decides which of them denies, replaces or warns.
+
+use std::sync::Arc;
+
+use super::definition::Effect;
+use super::group_rules::{GroupRule, GroupRules, Notice};
+use super::precedence::precedence;
+use crate::image::name::Tag;
+use crate::image::pattern::PatternInput;
+use crate::limits;
+use crate::time::Timestamp;
+
+/// A set of rules as a bitmask. Bit `n` stands for the rule at index `n` in the order of precedence.
+type Selection = u128;
+const _: () = assert!(limits::GROUP_RULES_MAX <= Selection::BITS as usize);
+
+/// The rules of a group that apply to one client in one registry, at one time.
+#[derive(Debug, Clone, Default)]
+pub struct ClientRules {
+    rules: GroupRules,
+    selected: Selection,
+    now: Timestamp,
+}
+
+/// The rules and pins that apply to one client and one full name, at one time.
+#[derive(Debug, Clone, Default)]
+pub struct ImageRules {
+    matching: ClientRules,
+    pins: Option<Arc<[GroupRule]>>,
+}
+
+/// Prepares a tag for pattern matching. A signature tag (such as `sha256-<hex>.sig`) gives `None`, so that rules treat
+/// it like a request for the signed image's digest.
+pub(super) fn input(tag: Option<&Tag>) -> Option<PatternInput<'_>> {
+    tag.filter(|tag| tag.subject().is_none()).map(|tag| PatternInput::new(tag.as_str()))
+}
+
+impl ClientRules {
+    /// Selects the rules for a client of the registry with this name. `account` returns the client's identity, such as
+    /// `job:shop/checkout`. It is called only if some rule is limited to certain teams.
+    pub fn new(rules: &GroupRules, registry: &str, account: impl FnOnce() -> String, now: Timestamp) -> Self {
+        let has_teams = rules.by_precedence().iter().any(|one| !one.rule.teams.is_empty());
+        let account = if has_teams { account() } else { String::new() };
+        Self::of_all_clients(rules, now).filtered(|GroupRule { rule, .. }| {
+            rule.registry.as_ref().is_none_or(|only| only == registry)
+                && (rule.teams.is_empty() || rule.teams.iter().any(|team| team.matches(&account)))
+        })
+    }
+
+    /// Selects all rules, whichever teams and registries they name.
+    pub fn of_all_clients(rules: &GroupRules, now: Timestamp) -> Self {
+        Self { rules: rules.clone(), selected: Selection::MAX, now }
+    }
+
+    /// The rules for a replacement image. They have no `replace` rules, so that replacements cannot form a loop.
+    #[must_use]
+    pub fn without_replacements(&self) -> Self {
+        self.filtered(|one| one.rule.effect != Effect::Replace)
+    }
+
+    /// Whether the group has neither rules nor pins.
+    pub fn is_empty(&self) -> bool {
+        self.rules.is_empty()
+    }
+
+    /// The rules for a full name, such as `docker.io/library/python`.
+    pub fn of_image(&self, name: &str) -> ImageRules {
+        let input = PatternInput::new(name);
+        ImageRules {
+            matching: self.filtered(|one| one.rule.image.matches_input(&input)),
+            pins: self.rules.pins_of(name),
+        }
+    }
+
+    fn filtered(&self, keeps: impl Fn(&GroupRule) -> bool) -> Self {
+        let selected = self.iter().filter(|(_, one)| keeps(one)).fold(0, |selected, (at, _)| selected | 1 << at);
+        Self { selected, ..self.clone() }
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (u32, &GroupRule)> {
+        let mut left = self.selected;
+        std::iter::from_fn(move || {
+            let at = left.trailing_zeros();
+            let next = self.rules.by_precedence().get(at as usize)?;
+            left &= left - 1;
+            Some((at, next))
+        })
+    }
+}
+
+impl ImageRules {
+    pub fn now(&self) -> Timestamp {
+        self.matching.now
+    }
+
+    /// The matching rules, the most specific first. Includes rules that have not begun yet or have ended.
+    pub(super) fn matching(&self) -> impl Iterator<Item = &GroupRule> {
+        self.matching.iter().map(|(_, one)| one)
+    }
+
+    /// The pins of the image's tags that have not ended.
+    pub(super) fn pins(&self) -> impl Iterator<Item = &GroupRule> {
+        self.pins.as_deref().unwrap_or_default().iter().filter(|pin| !pin.rule.has_ended(self.now()))
+    }
+
+    pub(super) fn in_force(&self, effect: Effect) -> impl Iterator<Item = &GroupRule> {
+        self.matching().filter(move |one| one.rule.effect == effect && one.rule.is_in_force(self.now()))
+    }
+
+    /// Finds the most specific rule with `effect` that matches `tag` and is in force at the time `at`. The effects
+    /// `allow`, `deny` and `replace` override each other, so passing one of them searches the rules of all three.
+    pub fn deciding(&self, effect: Effect, tag: Option<&Tag>, at: Timestamp) -> Option<&GroupRule> {
+        let mut competing =
+            self.matching().filter(|one| one.rule.effect.competes_with(effect) && one.rule.is_in_force(at));
+        let first = competing.next()?;
+        let tag = input(tag);
+        [first].into_iter().chain(competing).find(|one| one.rule.matches_tag(tag.as_ref()))
+    }
+
+    /// The rule that denies or replaces the tag now, if any. `tag` is `None` for a request by digest, which is never
+    /// replaced.
+    pub fn verdict(&self, tag: Option<&Tag>) -> Option<&GroupRule> {
+        self.deciding(Effect::Deny, tag, self.now()).filter(|one| one.rule.effect != Effect::Allow)
+    }
+
+    /// All `replace` rules for the repository, whatever their tags and dates are.
+    ///
+    /// They are needed to find the layers of a replacement image. A client does not know that its image was replaced,
+    /// so it requests those layers from the original repository, by digest and without a tag.
+    pub fn replacing(&self) -> impl Iterator<Item = &GroupRule> {
+        self.matching().filter(|one| one.rule.effect == Effect::Replace)
+    }
+
+    /// The rule that replaces the list of tags, because it replaces each tag by the same tag of another image.
+    pub fn replacing_all_tags(&self) -> Option<&GroupRule> {
+        let is_for_all = |one: &&GroupRule| one.rule.effect.competes_with(Effect::Replace) && one.rule.tag.is_none();
+        let first = self.matching().filter(is_for_all).find(|one| one.rule.is_in_force(self.now()))?;
+        (first.rule.effect == Effect::Replace && first.replacement_tag().is_none()).then_some(first)
+    }
+
+    /// The warning to send with a pull, and the rule that causes it. If a rule will affect the image from a future
+    /// date, the warning announces that rule (the earliest, if there are several). Otherwise the warning is that of a
+    /// matching `warn` rule.
+    pub fn warning(&self, tag: Option<&Tag>) -> Option<(&GroupRule, &Notice)> {
+        if let Some(next) = self.coming(tag) {
+            return Some((next, &next.announcement));
+        }
+        let warning = self.deciding(Effect::Warn, tag, self.now())?;
+        let is_exempt = self.deciding(Effect::Allow, tag, self.now()).is_some_and(|other| {
+            other.rule.effect != Effect::Allow || precedence(&other.rule) > precedence(&warning.rule)
+        });
+        (!is_exempt).then_some((warning, &warning.notice))
+    }
+
+    /// The earliest rule that will deny, replace or hold the tag from its future date.
+    fn coming(&self, tag: Option<&Tag>) -> Option<&GroupRule> {
+        let is_coming = |one: &&GroupRule| {
+            matches!(one.rule.effect, Effect::Deny | Effect::Replace | Effect::Cooldown)
+                && one.rule.from > Some(self.now())
+        };
+        self.matching().find(is_coming)?;
+        let tag = input(tag);
+        let of_tag: Vec<_> = self.matching().filter(|one| one.rule.matches_tag(tag.as_ref())).collect();
+        let will_decide = |one: &&GroupRule| {
+            let competes = |other: &&&GroupRule| {
+                other.rule.effect.competes_with(one.rule.effect)
+                    && one.rule.from.is_some_and(|at| other.rule.is_in_force(at))
+            };
+            of_tag.iter().find(competes).is_some_and(|first| first.number == one.number)
+        };
+        of_tag.iter().copied().filter(is_coming).filter(will_decide).min_by_key(|one| one.rule.from)
+    }
+
+    /// The number of rules that a tag must be matched against to find out whether it is denied. Zero if no rule denies
+    /// particular tags.
+    pub fn tag_filters(&self) -> usize {
+        let denies_tags =
+            self.in_force(Effect::Deny).next().is_some() && self.matching().any(|one| one.rule.tag.is_some());
+        if denies_tags { self.matching().count() } else { 0 }
+    }
+
+    /// The rule that denies the tag now, if any.
+    pub fn denial(&self, tag: Option<&Tag>) -> Option<&GroupRule> {
+        self.verdict(tag).filter(|one| one.rule.effect == Effect::Deny)
+    }
+}

@@ -1,0 +1,25 @@
+//! Opens the object tier on a store that a test supplies.
+
+use std::sync::Arc;
+
+use object_store::ObjectStore;
+use object_store::multipart::MultipartStore;
+
+use super::handle::Inner;
+use super::{BackendError, ObjectTier, Options};
+use crate::checksums::ChecksumKeys;
+
+impl ObjectTier {
+    /// Opens any `ObjectStore`. Pass `uploads` if the store keeps the parts of abandoned multipart uploads until they
+    /// are aborted.
+    pub async fn open(
+        store: Arc<dyn ObjectStore>,
+        uploads: Option<Arc<dyn MultipartStore>>,
+        keys: &ChecksumKeys,
+        options: Options,
+    ) -> Result<Self, BackendError> {
+        let tier = Self { inner: Arc::new(Inner::new(store, uploads, None, None, keys.clone(), options)) };
+        tier.check_layout().await?;
+        Ok(tier)
+    }
+}
