@@ -11,7 +11,7 @@ use axum::response::Response;
 use futures::{StreamExt as _, stream};
 use roadstead_model::{ADMIN_TOKEN, GATEWAYS, Plan, World, judge, play};
 use roadstead_testkit::cluster::{Cluster, NodeProcess};
-use roadstead_testkit::{Roadstead, Sandbox, built, eventually, files, run};
+use roadstead_testkit::{Roadstead, Sandbox, built, eventually, files, run, wait_until};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -26,6 +26,8 @@ const RUNS_AT_ONCE: usize = 6;
 const MEMORY_MAX: u64 = 256 << 20;
 /// Connections to the node and to the other gateway, and files that stay open.
 const FURTHER_DESCRIPTORS: usize = 12;
+/// Every 90 s, the pool closes the connections to upstreams that have been idle for 90 s. That can take twice as long.
+const IDLE_CONNECTIONS_END: Duration = Duration::from_secs(240);
 
 #[test]
 fn the_simulation_is_deterministic_and_its_invariants_hold() {
@@ -68,7 +70,8 @@ async fn play_with_processes(sandbox: &Sandbox, seed: u64) -> (String, Vec<Strin
         for gauge in ["roadstead_downloads_running", "roadstead_unrecorded"] {
             eventually(gauge, async || gateway.metric(gauge).await == 0.0).await;
         }
-        eventually("descriptors are closed", async || gateway.descriptors() <= descriptors + FURTHER_DESCRIPTORS).await;
+        let are_closed = async || gateway.descriptors() <= descriptors + FURTHER_DESCRIPTORS;
+        wait_until("descriptors are closed", IDLE_CONNECTIONS_END, are_closed).await;
         assert!(gateway.memory("VmHWM") < MEMORY_MAX);
         spawn_blocking(|| gateway.stop()).await.unwrap();
     }
