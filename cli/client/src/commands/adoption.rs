@@ -84,7 +84,7 @@ fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
     text + &table(&["IMAGE", "COUNTERPART", "PULLS", "REFUSED", "LAST", "TEAMS", "RULE"], images, limit)
 }
 
-/// Formats the table cell that shows the effect of the registry's rules on this image, such as `warn` or `deny`. Rules
+/// Formats the table cell that shows the effect of the group's rules on this image, such as `warn` or `deny`. Rules
 /// can differ between teams. In that case, the cell lists each effect with its number of teams.
 fn rules(image: &ReplaceableImage) -> String {
     let mut teams = BTreeMap::<Option<String>, BTreeSet<&str>>::new();

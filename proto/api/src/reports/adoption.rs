@@ -172,7 +172,7 @@ pub struct PrincipalPulls {
     pub refused: u64,
     /// When the client last requested the image.
     pub last_pulled_at: Time,
-    /// The rule of the virtual registry that refuses or replaces the image for this client, or else one that warns of
+    /// The rule of the group that refuses or replaces the image for this client, or else one that warns of
     /// it. Absent if there is no such rule, and when a new rule is tested against past pulls.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rule: Option<AppliedRule>,

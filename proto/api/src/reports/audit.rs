@@ -124,7 +124,7 @@ pub struct ChangeLine {
     /// The old and new values of the fields that changed. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<FieldChange>,
-    /// The rules that the change adds to or removes from a virtual registry, an upstream or the GitLab settings. Absent
+    /// The rules that the change adds to or removes from a group, an upstream or the GitLab settings. Absent
     /// if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules: Option<RuleChanges>,

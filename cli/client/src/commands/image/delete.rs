@@ -88,7 +88,7 @@ async fn delete_image(
             Err(ApiError::Refused { .. }) => continue,
             explained => explained?,
         };
-        // The registry's rules may substitute another image, so the repository and tag that would really be served are
+        // The group's rules may substitute another image, so the repository and tag that would really be served are
         // deleted.
         let served = (explained.repository.clone(), explained.reference.clone());
         places.extend(explained.upstreams.iter().map(|upstream| (UpstreamId(upstream.id), served.clone())));
