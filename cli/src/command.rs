@@ -34,7 +34,7 @@ struct CommandLine {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Serve pulls, with gateway, metadata and blobs in one process
-    #[command(long_about = serve::LONG_ABOUT, after_long_help = serve::AFTER_LONG_HELP)]
+    #[command(long_about = with_precedence(serve::LONG_ABOUT), after_long_help = serve::AFTER_LONG_HELP)]
     Serve {
         #[command(flatten)]
         options: Overrides<PullOptions>,
@@ -43,10 +43,10 @@ pub(crate) enum Command {
         restore: Option<Wanted>,
     },
     /// Serve pulls as one of several gateways of a cluster
-    #[command(long_about = gateway::LONG_ABOUT, after_long_help = gateway::AFTER_LONG_HELP)]
+    #[command(long_about = with_precedence(gateway::LONG_ABOUT), after_long_help = gateway::AFTER_LONG_HELP)]
     Gateway(Overrides<gateway::GatewayOptions>),
     /// Store the metadata of a cluster, as one of its nodes
-    #[command(long_about = node::LONG_ABOUT, after_long_help = node::AFTER_LONG_HELP)]
+    #[command(long_about = with_precedence(node::LONG_ABOUT), after_long_help = node::AFTER_LONG_HELP)]
     Node(Overrides<node::NodeOptions>),
     /// Administer a cluster
     #[command(long_about = cluster::LONG_ABOUT)]
@@ -135,6 +135,14 @@ fn omits_the_command(first: Option<&OsString>) -> bool {
         None => true,
         Some(text) => text.starts_with('-') && !matches!(&*text, "-h" | "--help" | "-V" | "--version"),
     }
+}
+
+/// Ends the description of a server command with the order in which its settings apply.
+fn with_precedence(about: &str) -> String {
+    format!(
+        "{about}\n\nAn option overrides its environment variable, and a variable overrides the configuration file. \
+         An empty variable counts as unset."
+    )
 }
 
 #[cfg(test)]

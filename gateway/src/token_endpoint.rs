@@ -20,7 +20,7 @@ use roadstead_access::authentication::parse_authorization_header::Presented;
 use roadstead_access::authentication::scope::Scopes;
 use roadstead_access::authentication::tokens_without_nodes::is_disconnected_too_long;
 use roadstead_access::authentication::{AuthenticatedPrincipal, Authenticator, Principal};
-use roadstead_access::authorization;
+use roadstead_access::authorization::{self, ImageRequest};
 use roadstead_api::iso8601;
 use roadstead_base::config::AnonymousPull;
 use roadstead_base::http_server::request_body::{self, BodyError};
@@ -102,8 +102,12 @@ impl TokenEndpoint {
             client,
             operation: "token",
             registry: address.and_then(|address| address.registry.or(self.mirror_registry)),
-            repository: address.map(|address| address.repository.clone()),
-            reference: None,
+            image: address.map(|address| ImageRequest {
+                host: None,
+                is_to_mirror: address.registry.is_none(),
+                repository: address.repository.clone(),
+                reference: None,
+            }),
         };
         let mut story =
             RunningStory::new(&self.stories, Trace::unsampled(began, || trace_parent(&head)), of_story, &head);

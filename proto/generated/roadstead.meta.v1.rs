@@ -664,6 +664,8 @@ pub struct Story {
     /// 16 bytes, or none
     #[prost(bytes = "vec", tag = "17")]
     pub trace_id: ::prost::alloc::vec::Vec<u8>,
+    #[prost(string, optional, tag = "18")]
+    pub name: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Step {
@@ -1047,8 +1049,9 @@ pub struct StatisticsQuery {
     pub group: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "6")]
     pub registry: ::core::option::Option<u64>,
-    #[prost(uint64, optional, tag = "7")]
-    pub upstream: ::core::option::Option<u64>,
+    /// Empty for all upstreams.
+    #[prost(uint64, repeated, tag = "7")]
+    pub upstreams: ::prost::alloc::vec::Vec<u64>,
     /// The text of an `ImageFilter`.
     #[prost(string, optional, tag = "8")]
     pub image: ::core::option::Option<::prost::alloc::string::String>,

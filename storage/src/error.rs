@@ -200,6 +200,10 @@ impl StorageError {
         matches!(self.kind(), StorageErrorKind::NotFound | StorageErrorKind::Corrupt)
     }
 
+    pub(crate) fn wrong_size(key: &ObjectKey, expected: u64, actual: u64) -> Self {
+        Self::corrupt(key, Damage::Size { expected, actual })
+    }
+
     pub(crate) fn corrupt(key: &ObjectKey, damage: impl Into<Damage>) -> Self {
         Self::Corrupt { key: *key, source: damage.into() }
     }

@@ -28,6 +28,8 @@ pub enum InputError {
     /// An `update` command was run without any flag that changes a setting.
     #[error("no change is given; see `roadstead {0} --help`")]
     NoChange(&'static str),
+    #[error("the rule has `in {0}`, but --registry is `{1}`; leave out one of them")]
+    TwoRegistries(String, String),
     #[error(
         "--url is the address of Roadstead, and differs from ROADSTEAD_URL; give the URL of an upstream {0}, or change ROADSTEAD_URL"
     )]

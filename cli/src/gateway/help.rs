@@ -10,9 +10,7 @@ and ignores them.
 
 All gateways of a cluster need the same secret key, in ROADSTEAD_SECRET_KEY or in a file. Create it once, and keep a copy:
 
-  openssl rand -hex 32 > secret-key
-
-An option overrides its environment variable, and a variable overrides the configuration file. An empty variable counts as unset.";
+  openssl rand -hex 32 > secret-key";
 
 pub(crate) const AFTER_LONG_HELP: &str = "\
 Environment:

@@ -7,9 +7,7 @@ A node with an empty data directory waits: `roadstead cluster init` creates a cl
 one. After that it belongs to this cluster, and rejoins it on every start.
 
 Nodes, gateways and administrators authenticate to each other with certificates (`roadstead tls`). Without them, a node listens on
-loopback addresses only.
-
-An option overrides its environment variable, and a variable overrides the configuration file. An empty variable counts as unset.";
+loopback addresses only.";
 
 pub(crate) const AFTER_LONG_HELP: &str = "\
 Environment:

@@ -9,9 +9,7 @@ and ignores them.
 
 Clients pull from <listen>/all/<image>. If --listen is a loopback address, pulls need no token.
 On other addresses, and with --public-url or --trusted-proxy, they need a token, such as the admin token: `docker login` with any
-user name and the token as password.
-
-An option overrides its environment variable, and a variable overrides the configuration file. An empty variable counts as unset.";
+user name and the token as password.";
 
 pub(crate) const AFTER_LONG_HELP: &str = "\
 Environment:

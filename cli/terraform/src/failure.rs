@@ -55,8 +55,8 @@ impl Failure {
 impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
         let ApiError::Refused { reason, .. } = &error else { return Self::of_command(&error) };
-        // A validation error of the API begins with the name of the invalid field.
+        // A validation error of the API begins with the name of the invalid field, or with `rule 2:` for `rules`.
         let field = reason.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next().unwrap_or_default();
-        Self::new(error.to_string()).about(field)
+        Self::new(error.to_string()).about(if field == "rule" { "rules" } else { field })
     }
 }

@@ -178,6 +178,11 @@ impl Attribute {
         Self::computed("id", Type::Number, description)
     }
 
+    /// The attribute `group_id`. An object cannot move to another group, so a change replaces it.
+    pub(super) fn group(description: &'static str) -> Self {
+        Self::required("group_id", Type::Id("group"), description).replaces()
+    }
+
     pub(super) fn default(self, value: impl Into<Value>) -> Self {
         Self { source: Source::Optional(value.into()), ..self }
     }

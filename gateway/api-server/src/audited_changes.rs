@@ -114,8 +114,10 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
         Command::MoveLink { id, .. } => change("link.move", Some(id.0), None, None),
         Command::Unlink(id) => change("link.delete", Some(id.0), None, None),
         Command::PurgeEntry(entry) => {
-            let name = with_reference(entry.repository.as_str(), &entry.reference.to_string());
-            change("cache_entry.delete", None, Some(&name), find_upstream(entry.upstream).map(|row| row.group))
+            let (row, path) = (find_upstream(entry.upstream), entry.repository.as_str());
+            let name = row.map_or_else(|| path.to_owned(), |row| row.full_name(row.group, path));
+            let name = with_reference(&name, &entry.reference.to_string());
+            change("cache_entry.delete", None, Some(&name), row.map(|row| row.group))
         }
         Command::CreateToken(create) => change("token.create", created, Some(create.name.as_str()), Some(create.group)),
         Command::SetAdminToken(_) => change("token.rotate", None, Some(ADMIN_TOKEN_NAME), None),

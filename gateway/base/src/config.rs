@@ -1,7 +1,7 @@
 //! Settings of one gateway. The caller parses and validates them.
 
 use std::num::NonZeroUsize;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use http::request::Parts;
@@ -88,36 +88,6 @@ pub struct Config {
     /// How long running responses may continue after `drain_delay` has ended.
     pub drain_timeout: Duration,
     pub timeouts: Timeouts,
-}
-
-impl Config {
-    /// Creates the settings for a gateway that keeps its files in `directory`. Optional features are off, and a
-    /// shutdown does not wait for running requests.
-    pub fn new(gateway: GatewayId, directory: &Path) -> Self {
-        Self {
-            gateway,
-            region: RegionId::default_region(),
-            peer_address: None,
-            anonymous_pull: AnonymousPull::Off,
-            public_url: None,
-            trusted_proxies: Vec::new(),
-            oidc_client: None,
-            limits: Limits::default(),
-            own_secrets: Vec::new(),
-            auth_file_dir: None,
-            mirror_registry: None,
-            spool_dir: directory.join("spool"),
-            audit_dir: directory.join("audit"),
-            min_free_bytes: 0,
-            space: SpaceSettings::default(),
-            backup_interval: None,
-            redirects: None,
-            prefetch: None,
-            drain_delay: Duration::ZERO,
-            drain_timeout: Duration::ZERO,
-            timeouts: Timeouts::default(),
-        }
-    }
 }
 
 /// The registration of the web interface as a client of an OpenID Connect provider.

@@ -13,3 +13,5 @@ pub mod reference_clock;
 pub mod secrets;
 pub mod single_flight;
 pub mod telemetry;
+#[cfg(feature = "test-util")]
+mod testing;

@@ -149,7 +149,13 @@ impl Services {
         let audit = Arc::clone(&audit_retention.log);
         let name = config.gateway.0.clone();
         let failures = ClusterFailures::new(name, Arc::clone(&fetch.client), Arc::clone(&fetch.clock));
-        let stories = Arc::new(story_log(&config, &fetch, &meta));
+        let stories = Arc::new(StoryLog::new(
+            config.gateway.0.clone(),
+            Arc::clone(&meta),
+            Arc::clone(&fetch.snapshots),
+            Arc::clone(&fetch.clock),
+            fetch.metrics.records.clone(),
+        ));
         let clock_check = Arc::new(clock_check(&fetch, Arc::clone(&clock)));
         let expiries = telemetry.expiries().clone();
         let identity = fetch.dialer.identity().cloned();
@@ -334,11 +340,6 @@ fn open_audit(
 fn backups(config: &Config, fetch: &FetchServices, owner: BucketOwner, keyring: &Arc<Keyring>) -> Backups {
     let FetchServices { session, clock, metrics, .. } = fetch.clone();
     Backups::new(owner, session, Arc::clone(keyring), clock, metrics.upkeep, config.backup_interval)
-}
-
-fn story_log(config: &Config, fetch: &FetchServices, meta: &Arc<dyn MetaStore>) -> StoryLog {
-    let FetchServices { snapshots, clock, metrics, .. } = fetch.clone();
-    StoryLog::new(config.gateway.0.clone(), Arc::clone(meta), snapshots, clock, metrics.records)
 }
 
 fn clock_check(fetch: &FetchServices, clock: Arc<ReferenceClock>) -> ClockCheck {

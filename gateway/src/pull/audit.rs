@@ -21,6 +21,7 @@ impl Puller {
     pub(super) fn audited_pull(
         &self,
         pull: Pull,
+        name: Option<String>,
         principal: Principal,
         request: RequestHead<'_>,
         started: Instant,
@@ -39,6 +40,7 @@ impl Puller {
             principal,
             registry,
             repository: pull.repository,
+            name,
             reference,
             requested: None,
             operation,

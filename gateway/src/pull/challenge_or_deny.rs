@@ -184,7 +184,7 @@ impl PullAuthorizer {
             return Err(self.challenge(ChallengeReason::InsufficientScope, head));
         }
         authorization::candidates(&access, pull.image_request(), self.clock.now()).map_err(|error| match error {
-            NoCandidate::Denied(denial) => PullError::Denied { name: pull.name(), denial },
+            NoCandidate::Denied(denial) => PullError::Denied { name: pull.name(&pull.repository), denial },
             NoCandidate::UnknownHost(host) if pull.with_host.is_some() => PullError::UnknownHost(host, registry),
             NoCandidate::UnknownHost(namespace) => PullError::UnknownNamespace {
                 registry_id: registry,
@@ -193,6 +193,12 @@ impl PullAuthorizer {
                 has_path: pull.registry.is_some(),
             },
         })
+    }
+
+    /// The full name of the requested image, if it has only one.
+    pub(super) fn full_name(&self, pull: &Pull) -> Option<String> {
+        let registry = pull.registry.or(self.mirror_registry)?;
+        authorization::full_name(self.snapshots.current().registries.get(&registry)?, &pull.image_request())
     }
 }
 

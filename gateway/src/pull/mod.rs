@@ -120,8 +120,9 @@ impl Puller {
             response.response.headers_mut().insert(OCI_NAMESPACE, host);
         }
         let story = story.end(principal.as_ref());
+        let name = response.upstream.is_none().then(|| self.authorizer.full_name(&pull)).flatten();
         let audited =
-            principal.and_then(|principal| self.audited_pull(pull, principal, request, started, is_authorized));
+            principal.and_then(|principal| self.audited_pull(pull, name, principal, request, started, is_authorized));
         let cache = response.cache;
         let response = self.audited(response, audited);
         match story {
@@ -238,7 +239,10 @@ impl Puller {
             Err(error) => {
                 // An official image that does not exist is recorded under the name that the client wrote.
                 let is_missing = matches!(error, ServeError::Fetch(FetchError::NotFound));
-                let other = other().filter(|other| other.is_replacement || !is_missing);
+                let mut other = other().filter(|other| other.replaced.is_some() || !is_missing);
+                if let Some(other) = &mut other {
+                    other.name = candidate.name_at_only_host();
+                }
                 Err(Box::new((
                     pull_error(&self.authorizer.snapshots.current(), pull, candidates, candidate, error),
                     other,

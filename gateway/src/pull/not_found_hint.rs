@@ -12,7 +12,7 @@ use roadstead_proto::error::ErrorCode;
 use roadstead_upstream::error::UpstreamFault;
 
 use super::error::{PullError, RequestedContent};
-use super::route::{Operation, Pull, with_reference};
+use super::route::{Operation, Pull};
 
 /// The error for a pull whose last candidate has failed. If a rule excluded an upstream, the error names the rule.
 pub(super) fn pull_error(
@@ -22,15 +22,15 @@ pub(super) fn pull_error(
     candidate: &Candidate,
     error: ServeError,
 ) -> PullError {
-    let (content, reference) = match pull.operation {
-        Operation::Manifest(_) => (RequestedContent::Manifest, candidate.reference.clone()),
-        Operation::Blob(_) => (RequestedContent::Blob, pull.operation.reference()),
-        Operation::Tags(_) => (RequestedContent::Tags, None),
-        Operation::Referrers { .. } => (RequestedContent::Referrers, pull.operation.reference()),
+    let content = match pull.operation {
+        Operation::Manifest(_) => RequestedContent::Manifest,
+        Operation::Blob(_) => RequestedContent::Blob,
+        Operation::Tags(_) => RequestedContent::Tags,
+        Operation::Referrers { .. } => RequestedContent::Referrers,
     };
     let name = match &candidate.replaced {
         Some(replaced) => format!("{} (which a rule puts in place of {})", candidate.full_name(), replaced.original),
-        None => with_reference(candidate.permit.repository(), reference.as_ref()),
+        None => pull.name(candidate.permit.repository()),
     };
     let error = match error {
         ServeError::Fetch(error) => error,

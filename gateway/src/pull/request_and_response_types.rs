@@ -1,6 +1,7 @@
 //! The parts of a request that handlers need, and the response that they return.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use axum::response::Response;
 use http::HeaderValue;
@@ -8,7 +9,7 @@ use http::header::AUTHORIZATION;
 use http::request::Parts;
 use roadstead_access::authentication::credential_kind::CredentialKind;
 use roadstead_access::authentication::parse_authorization_header::Presented;
-use roadstead_access::authorization::{Candidate, Candidates, RuleRefusal};
+use roadstead_access::authorization::{Candidate, Candidates, Replaced, RuleRefusal};
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::http_server::{Authorized, IncomingRequest};
 use roadstead_proto::configuration::registry::UpstreamId;
@@ -89,25 +90,29 @@ impl PullResponse {
 pub(super) struct OtherImage {
     repository: RepositoryName,
     reference: Option<Reference>,
-    pub(super) is_replacement: bool,
+    pub(super) replaced: Option<Arc<Replaced>>,
+    /// The full name, if the pull has failed.
+    pub(super) name: Option<String>,
 }
 
 impl OtherImage {
     /// Describes `candidate`, unless it is the name as the client wrote it.
     pub(super) fn of(candidates: &Candidates, candidate: &Candidate) -> Option<Self> {
-        let (repository, is_replacement) = (candidate.permit.repository(), candidate.replaced.is_some());
-        (is_replacement || *repository != candidates.request.repository).then(|| Self {
+        let repository = candidate.permit.repository();
+        (candidate.replaced.is_some() || *repository != candidates.request.repository).then(|| Self {
             repository: repository.clone(),
             reference: candidate.reference.clone(),
-            is_replacement,
+            replaced: candidate.replaced.clone(),
+            name: None,
         })
     }
 
     /// Rewrites the audit record to name the served image. If a rule replaced the image, the record also keeps the
     /// requested name.
     pub(super) fn rename(self, pull: &mut AuditedPull) {
-        pull.requested = self.is_replacement.then(|| with_reference(&pull.repository, Some(&pull.reference)).into());
+        pull.requested = self.replaced.map(|by| with_reference(&by.original, Some(&pull.reference)).into());
         pull.repository = self.repository;
+        pull.name = self.name;
         if let Some(reference) = self.reference {
             pull.reference = reference;
         }

@@ -12,7 +12,7 @@ use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{NameError, Reference, RepositoryName, Tag};
 use roadstead_proto::image::namespace::{Namespace, NamespaceError};
-use roadstead_proto::limits;
+use roadstead_proto::{image_reference, limits};
 
 /// A valid request to the distribution API.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,19 +42,17 @@ pub struct Pull {
     pub operation: Operation,
 }
 
-/// `repository:tag`, `repository@digest`, or `repository` without a reference.
-pub(super) fn with_reference(repository: &RepositoryName, reference: Option<&Reference>) -> String {
-    match reference {
-        Some(Reference::Tag(tag)) => format!("{repository}:{tag}"),
-        Some(Reference::Digest(digest)) => format!("{repository}@{digest}"),
-        None => repository.to_string(),
-    }
+/// `name:tag`, `name@digest`, or `name` without a reference.
+pub(super) fn with_reference(name: &str, reference: Option<&Reference>) -> String {
+    reference.map_or_else(|| name.to_owned(), |reference| image_reference::with_reference(name, &reference.to_string()))
 }
 
 impl Pull {
-    /// The requested image, as the client names it.
-    pub(super) fn name(&self) -> String {
-        with_reference(&self.repository, self.operation.reference().as_ref())
+    /// Names `repository` in an error. It gets a host only if the client sent one, because the host of an upstream may
+    /// be an internal address.
+    pub(super) fn name(&self, repository: &RepositoryName) -> String {
+        let host = self.namespace.as_ref().map(|host| format!("{host}/")).unwrap_or_default();
+        with_reference(&format!("{host}{repository}"), self.operation.reference().as_ref())
     }
 
     /// Strips leading segments that are not part of the repository name. A virtual registry's path prefix sets

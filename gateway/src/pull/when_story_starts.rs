@@ -7,7 +7,7 @@ use std::time::Instant;
 use http::header::AUTHORIZATION;
 use roadstead_access::authentication::Principal;
 use roadstead_access::authentication::challenge::ChallengeReason;
-use roadstead_access::authorization::Candidates;
+use roadstead_access::authorization::{Candidates, ImageRequest};
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::trace::Trace;
 use roadstead_records::story::{RunningStory, StoryLog, StoryRequest, trace_parent};
@@ -44,8 +44,7 @@ impl<'a> PullStory<'a> {
             client: self.request.client,
             operation: self.pull.operation.label(),
             registry: self.registry,
-            repository: Some(self.pull.repository.clone()),
-            reference: self.pull.operation.reference(),
+            image: Some(ImageRequest { reference: self.pull.operation.reference(), ..self.pull.image_request() }),
         };
         RunningStory::new(self.log, trace, request, self.request.head)
     }

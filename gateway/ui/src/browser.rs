@@ -32,6 +32,8 @@ pub struct Browser {
     /// The fields of the submitted form. Empty for a GET request.
     pub form: Fields,
     pub clock: LocalClock,
+    /// The services for signing in and out. Pages use the management API instead.
+    pub backend: Backend,
 }
 
 impl Browser {
@@ -44,6 +46,7 @@ impl Browser {
             query: Fields::parse(head.uri.query().unwrap_or_default().as_bytes()),
             form,
             clock: LocalClock::new(backend.clock.now(), zone.unwrap_or(0)),
+            backend: backend.clone(),
         }
     }
 

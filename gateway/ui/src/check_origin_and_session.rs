@@ -80,7 +80,6 @@ impl WebInterface {
         }
         head.extensions.insert(api);
         head.extensions.insert(Arc::clone(&browser));
-        head.extensions.insert(self.backend.clone());
         let Ok(mut response) = self.router.clone().oneshot(Request::from_parts(head, Body::empty())).await;
 
         match response.extensions_mut().remove::<PageError>() {
@@ -123,7 +122,7 @@ impl WebInterface {
 
     /// Authenticates the visitor by the session cookie. `None` if there is no such cookie, or if the session has ended.
     async fn session(&self, api: &Api, browser: &Browser) -> Result<Option<(Api, Caller, Timestamp)>> {
-        let Some(cookie) = SESSION.get(&self.backend.keyring, browser) else { return Ok(None) };
+        let Some(cookie) = SESSION.get(browser) else { return Ok(None) };
         let Some((token_id, token)) = cookie.content.expose().split_once(' ') else { return Ok(None) };
         let api = api.transport.with_token(&Secret::new(token));
         let caller = match api.call(v1::WHOAMI).await {

@@ -32,8 +32,8 @@ pub struct Unsealed {
 
 impl SealedCookie {
     /// The `Set-Cookie` value that stores `content` in encrypted form.
-    pub fn set(&self, keyring: &Keyring, browser: &Browser, content: &Secret) -> Result<HeaderValue> {
-        let value = seal(keyring, self.purpose, browser.clock.now.after(self.lifetime), content)?;
+    pub fn set(&self, browser: &Browser, content: &Secret) -> Result<HeaderValue> {
+        let value = seal(&browser.backend.keyring, self.purpose, browser.clock.now.after(self.lifetime), content)?;
         Ok(browser.set_cookie(self.name, &value, self.lifetime))
     }
 
@@ -43,8 +43,8 @@ impl SealedCookie {
     }
 
     /// Decrypts the cookie. `None` if it is missing, has been tampered with, or has expired.
-    pub fn get(&self, keyring: &Keyring, browser: &Browser) -> Option<Unsealed> {
-        unseal(keyring, self.purpose, browser.clock.now, &browser.cookie(self.name)?)
+    pub fn get(&self, browser: &Browser) -> Option<Unsealed> {
+        unseal(&browser.backend.keyring, self.purpose, browser.clock.now, &browser.cookie(self.name)?)
     }
 }
 

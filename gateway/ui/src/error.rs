@@ -72,7 +72,9 @@ impl PageError {
 
     /// The error message as a sentence. If the error is about a form field, the sentence begins with the field's name.
     pub fn reason(&self) -> String {
-        match self.field.as_deref().filter(|field| *field != "base" && !self.message.starts_with(field)) {
+        let has_subject =
+            |field| field == "base" || self.message.starts_with(field) || self.message.starts_with("rule ");
+        match self.field.as_deref().filter(|field| !has_subject(*field)) {
             Some(field) => crate::format::sentence(&format!("{}: {}", field.replace('_', " "), self.message)),
             None => self.sentence(),
         }

@@ -163,11 +163,14 @@ impl Peer {
             }
             // A timed-out heartbeat is not logged, because the remote member may merely be slow. An unreachable member
             // causes a connection error, which the arm above logs.
-            Err(_) if timeout < NODE_CALL_TIMEOUT && action == RPCTypes::AppendEntries => {
-                Err(Timeout { action, id: self.peers.node_id, target: self.target, timeout }.into())
-            }
             Err(_) => {
-                self.peers.log_reachability(self.target, &address, Some(&format!("no response within {timeout:?}")));
+                if timeout >= NODE_CALL_TIMEOUT || action != RPCTypes::AppendEntries {
+                    self.peers.log_reachability(
+                        self.target,
+                        &address,
+                        Some(&format!("no response within {timeout:?}")),
+                    );
+                }
                 Err(Timeout { action, id: self.peers.node_id, target: self.target, timeout }.into())
             }
         }

@@ -19,9 +19,8 @@ use roadstead_proto::time::Timestamp;
 
 use crate::cache::content_of_images::{self, KeepingRules, RepositoryImages};
 use crate::cache::{entries, last_used, remove_entries};
-use crate::configuration::{cleanup_policies_and_schedule, links};
-use crate::rows::load_all;
-use crate::stored::eviction_order_and_group_shares::{EvictionOrder, Goal};
+use crate::configuration::{cleanup_settings_and_schedule, links};
+use crate::stored::eviction_and_cleanup_order::{EvictionOrder, Goal};
 use crate::stored::objects;
 use crate::table::{Table, id_key};
 use crate::{ApplyError, Context, read};
@@ -64,12 +63,12 @@ pub(crate) fn evict_unused(
     confirmed: Timestamp,
 ) -> Result<Outcome, ApplyError> {
     let now = confirmed.min(context.counters.now);
-    let Some(unused_since) = cleanup_policies_and_schedule::begin_run_if_due(context, group, now)? else {
+    let Some(unused_since) = cleanup_settings_and_schedule::begin_run_if_due(context, group, now)? else {
         return Ok(Outcome::Evicted(Evicted { is_complete: true, ..Evicted::default() }));
     };
     let order = EvictionOrder::for_age(context, region, group, unused_since, now, EVICTION_STEP)?;
     let (evicted, _) = evict_in_order(context, order, protected)?;
-    cleanup_policies_and_schedule::count_evicted(context, group, evicted)?;
+    cleanup_settings_and_schedule::count_evicted(context, group, evicted)?;
     Ok(Outcome::Evicted(evicted))
 }
 
@@ -80,10 +79,10 @@ fn evict_in_order(
     mut order: EvictionOrder,
     protected: &[ProtectedImages],
 ) -> Result<(Evicted, Option<Timestamp>), ApplyError> {
-    let links = links::all(context)?;
+    let links = context.all()?;
     let before = objects::usage(context, &order.region)?;
-    let groups: Vec<Group> = load_all(context.rows, Table::Groups, &[])?;
-    let upstreams: Vec<Upstream> = load_all(context.rows, Table::Upstreams, &[])?;
+    let groups: Vec<Group> = context.all()?;
+    let upstreams: Vec<Upstream> = context.all()?;
     let patterns_at = |upstream: &Upstream| {
         let group = groups.iter().find(|group| group.id == upstream.group);
         protected.iter().filter_map(|pattern| Some((upstream.id, pattern.at(group?, upstream)?))).collect::<Vec<_>>()

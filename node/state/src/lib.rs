@@ -18,12 +18,14 @@ pub mod memory;
 pub mod query;
 pub mod read;
 mod records;
+mod resource_tables;
 pub mod rows;
 mod sign_outs;
 mod stored;
 mod sweep_expired_rows;
 pub mod table;
 
+use resource_tables::{Resource, load_resources};
 use roadstead_proto::configuration::ConfigurationQuota;
 use roadstead_proto::configuration::registry::{Group, GroupId, Registry, RegistryId, UpstreamId};
 use roadstead_proto::configuration::upstream::Upstream;
@@ -34,13 +36,12 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::row::Counters;
 use roadstead_proto::time::CLOCK_TOLERANCE;
 use rows::{RowsError, RowsMut, load, store};
-use table::Table;
+use table::{Table, id_key};
 
 use crate::configuration::{
-    cleanup_policies_and_schedule, first_start, groups, identity_providers, links, prefixes, registries,
+    cleanup_settings_and_schedule, first_start, groups, identity_providers, links, prefixes, registries,
     rules_and_pins, signing_keys, tokens, upstreams,
 };
-use crate::table::id_key;
 
 /// What a command needs while it is applied: the metadata tables, its raft log index (revision), and the counters with
 /// the current time.
@@ -66,8 +67,31 @@ impl Context<'_> {
         self.changes.push(Change { revision: self.revision, kind: changed });
     }
 
+    fn all<R: Resource>(&self) -> Result<Vec<R>, RowsError> {
+        load_resources(self.rows)
+    }
+
+    fn find<R: Resource>(&self, id: u64) -> Result<Option<R>, RowsError> {
+        load(self.rows, R::TABLE, &id_key(id))
+    }
+
+    fn delete<R: Resource>(&mut self, id: u64) -> Result<(), RowsError> {
+        self.rows.delete(R::TABLE, &id_key(id))
+    }
+
+    fn store<R: Resource>(&mut self, row: &R) -> Result<(), ApplyError> {
+        Ok(store(self.rows, R::TABLE, &id_key(row.id()), row)?)
+    }
+
+    /// Stores a row, and tells gateways to reload the configuration.
+    fn store_change(&mut self, row: &impl Resource) -> Result<(), ApplyError> {
+        self.store(row)?;
+        self.configuration_changed();
+        Ok(())
+    }
+
     fn registry(&self, id: RegistryId) -> Result<Registry, ApplyError> {
-        Ok(load(self.rows, Table::Registries, &id_key(id.0))?.ok_or(Refusal::NoRegistry(id))?)
+        Ok(self.find(id.0)?.ok_or(Refusal::NoRegistry(id))?)
     }
 
     fn upstream(&self, id: UpstreamId) -> Result<Upstream, ApplyError> {
@@ -76,7 +100,7 @@ impl Context<'_> {
 
     /// The row of a group, without its pins. Refuses the command if the group does not exist.
     fn group(&self, id: GroupId) -> Result<Group, ApplyError> {
-        Ok(load(self.rows, Table::Groups, &id_key(id.0))?.ok_or(Refusal::NoGroup(id))?)
+        Ok(self.find(id.0)?.ok_or(Refusal::NoGroup(id))?)
     }
 }
 
@@ -182,15 +206,15 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::PutGitLab { url, rules } => identity_providers::put_gitlab(context, url, rules),
         Command::DeleteGitLab => identity_providers::delete_gitlab(context),
         Command::CreateCleanupPolicy { group, settings } => {
-            cleanup_policies_and_schedule::create(context, *group, *settings)
+            cleanup_settings_and_schedule::create(context, *group, *settings)
         }
-        Command::UpdateCleanupPolicy(update) => cleanup_policies_and_schedule::update(context, update),
-        Command::DeleteCleanupPolicy(group) => cleanup_policies_and_schedule::delete(context, *group),
+        Command::UpdateCleanupPolicy(update) => cleanup_settings_and_schedule::update(context, update),
+        Command::DeleteCleanupPolicy(group) => cleanup_settings_and_schedule::delete(context, *group),
         Command::EvictUnused { region, group, protected, confirmed } => {
             eviction_and_protection::evict_unused(context, region, *group, protected, *confirmed)
         }
         Command::DropUnused { group, upstream, unused_since, after } => {
-            cache::entry_quota::drop_unused(context, *group, *upstream, *unused_since, after.as_deref())
+            cache::drop_entries_over_quota::drop_unused(context, *group, *upstream, *unused_since, after.as_deref())
         }
         Command::OpenSession(registration) => gateway_sessions_and_leases::open_session(context, registration),
         Command::EndSessions(ids) => gateway_sessions_and_leases::end_sessions(context, ids),

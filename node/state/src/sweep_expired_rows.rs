@@ -26,7 +26,7 @@ use roadstead_proto::wire::Record;
 
 use crate::cache::tags_and_routes;
 use crate::cache::{last_used, remove_entries};
-use crate::configuration::{links, tokens};
+use crate::configuration::tokens;
 use crate::records::stories;
 use crate::rows::{InvalidKey, RowsError, load, store};
 use crate::table::{self, Table, id_key};
@@ -170,7 +170,7 @@ struct Sweep {
 
 impl Sweep {
     fn new(context: &Context<'_>, confirmed: Timestamp) -> Result<Self, ApplyError> {
-        let links = links::all(context)?;
+        let links = context.all::<Link>()?;
         let positions: BTreeSet<_> = links.iter().map(|link| (link.registry, link.position)).collect();
         let has_lower = |link: &&Link| positions.contains(&(link.registry, link.position + 1));
         let reserving = links.iter().filter(has_lower).map(|link| link.upstream).collect();

@@ -55,11 +55,17 @@ pub trait Spec: DeserializeOwned + JsonSchema {
 
 /// A validation error for one field of a request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{field} {reason}")]
+#[error("{}", field_message(field, reason))]
 pub struct FieldError {
     pub field: &'static str,
     /// The reason, worded to follow the name of the field, such as `can't be blank`.
     pub reason: String,
+}
+
+/// Joins a field and the reason why it was refused, as in `name can't be blank`. The field is left out if the reason
+/// has its own subject: an error of the whole object (the field `base`), or one such as `rule 2: image can't be blank`.
+pub fn field_message(field: &str, reason: &str) -> String {
+    if field == "base" || reason.starts_with("rule ") { reason.to_owned() } else { format!("{field} {reason}") }
 }
 
 /// Returns a function for `map_err` that turns any error into a `FieldError` of `field`.
@@ -259,5 +265,12 @@ mod tests {
             assert!(!field.description.is_empty(), "{}", field.name);
             assert!(field.is_required || field.stored(&field.default).as_ref() == Ok(&field.default), "{}", field.name);
         }
+    }
+
+    #[test]
+    fn an_error_names_its_field_unless_it_has_its_own_subject() {
+        assert_eq!(field_message("rules", "are more than 50"), "rules are more than 50");
+        assert_eq!(field_message("rules", "rule 1: image can't be blank"), "rule 1: image can't be blank");
+        assert_eq!(field_message("base", "it was changed"), "it was changed");
     }
 }

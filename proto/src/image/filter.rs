@@ -14,6 +14,8 @@ use super::pattern::{Pattern, PatternError};
 pub struct ImageFilter {
     text: String,
     kind: ImageFilterKind,
+    /// The host that full names must have.
+    pub host: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,9 +27,24 @@ enum ImageFilterKind {
 }
 
 impl ImageFilter {
-    /// The filter as written.
+    #[must_use]
+    pub fn at_host(self, host: Option<String>) -> Self {
+        Self { host, ..self }
+    }
+
+    /// The filter as written, without the host.
     pub fn as_str(&self) -> &str {
         &self.text
+    }
+
+    /// Like [`Self::matches`], for a name with its host.
+    pub fn matches_full_name(&self, name: &str, suffix: &str) -> bool {
+        let is_path = |path| self.matches(path, suffix);
+        match &self.host {
+            Some(host) => name.strip_prefix(host).and_then(|rest| rest.strip_prefix('/')).is_some_and(is_path),
+            // A host may include a path, so any segment can be the first of the repository.
+            None => name.match_indices('/').any(|(at, _)| is_path(&name[at + 1..])),
+        }
     }
 
     /// Whether an image matches; `suffix` is the text after the repository name: `:<tag>`, `@<digest>` or nothing.
@@ -61,7 +78,7 @@ impl FromStr for ImageFilter {
         } else {
             ImageFilterKind::Substring(text.to_ascii_lowercase())
         };
-        Ok(Self { text: text.to_owned(), kind })
+        Ok(Self { text: text.to_owned(), kind, host: None })
     }
 }
 

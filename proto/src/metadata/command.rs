@@ -291,15 +291,6 @@ pub enum Command {
     RecordStatistics(Vec<StatisticsRow>),
 }
 
-impl Command {
-    /// Wraps the command so that it is refused if the configuration would exceed `quota`, or if clients without a token
-    /// could then pull from an upstream of another group.
-    #[must_use]
-    pub fn within(self, quota: ConfigurationQuota) -> Self {
-        Self::Within { quota, open_shared_upstreams: false, command: Box::new(self) }
-    }
-}
-
 /// The initial configuration of a new installation: one group with one virtual registry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bootstrap {

@@ -25,13 +25,6 @@ pub struct Registration {
     pub version: String,
 }
 
-impl Registration {
-    /// The registration of a gateway that has no address at which other gateways can reach it.
-    pub fn alone(gateway: GatewayId, region: RegionId) -> Self {
-        Self { gateway, region, address: String::new(), version: String::new() }
-    }
-}
-
 /// What a gateway reports with every keep-alive.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Report {

@@ -20,6 +20,8 @@ pub mod outcome;
 pub mod query;
 pub mod refusal;
 pub mod row;
+#[cfg(any(test, feature = "test-util"))]
+mod testing;
 mod watch;
 
 use std::time::Duration;

@@ -135,18 +135,6 @@ impl Watch {
             Source::Relay(events) => events.recv().await.unwrap_or_else(|| Err(stopped())),
         }
     }
-
-    /// The next change, skipping progress events.
-    ///
-    /// # Errors
-    /// `MetaError::Compacted` if this watcher has missed changes, and `MetaError::Unavailable` if the node has stopped.
-    pub async fn next_change(&mut self) -> Result<Change, MetaError> {
-        loop {
-            if let WatchEvent::Changed(change) = self.next().await? {
-                return Ok(change);
-            }
-        }
-    }
 }
 
 fn stopped() -> MetaError {

@@ -161,7 +161,7 @@ field_by_field! {
     // Records of failed and slow requests.
     Story {
         at, request_id, gateway, group, registry, repository, reference, operation, principal, account, client, status,
-        has_failed, cause, summary, steps, trace_id
+        has_failed, cause, summary, steps, trace_id, name
     }
     StoryQuery { group, account, client, cause, terms, now, limit, last_failures_since }
 }

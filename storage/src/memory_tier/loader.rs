@@ -12,7 +12,7 @@ use roadstead_proto::limits::CHUNK_BYTES;
 use crate::blob::{BlobStore, BlobStream};
 use crate::checksums::BLOCK_BYTES;
 use crate::disk_tier::DiskTier;
-use crate::error::{Damage, Result, StorageError};
+use crate::error::{Result, StorageError};
 use crate::local_files::verified_files::VerifiedFiles;
 use crate::memory_use::caches::{Chunk, ChunkKey, ChunkMemory, into_blocks};
 use crate::memory_use::read_budget::{ReadBudget, ReadBudgetShare};
@@ -121,7 +121,7 @@ impl Loader {
             let mut items = Vec::new();
             read.run(&StoredObject(&*self.slow, blob), &mut rest, &mut |item| items.push(item)).await?;
             if !rest.is_empty() {
-                return Err(StorageError::corrupt(&blob.key, Damage::Size { expected: rest.end, actual: rest.start }));
+                return Err(StorageError::wrong_size(&blob.key, rest.end, rest.start));
             }
             Ok(into_blocks(items))
         };

@@ -15,7 +15,7 @@ use super::admission::{ChunkState, ExpiringChunk, choose_holder};
 use super::chunks_loaded_at_once::Window;
 use super::loader::{LoadedObject, Loader};
 use crate::checksums::BLOCK_BYTES;
-use crate::error::{Damage, Operation, Result, StorageError, TaskAborted};
+use crate::error::{Operation, Result, StorageError, TaskAborted};
 use crate::local_files::verified_files::OpenFile;
 use crate::memory_use::caches::Chunk;
 use crate::memory_use::read_budget::ReadBudgetShare;
@@ -109,7 +109,7 @@ impl RangeReader {
         if start + actual == expected {
             return Ok(());
         }
-        Err(StorageError::corrupt(&self.blob.key, Damage::Size { expected, actual: start + actual }))
+        Err(StorageError::wrong_size(&self.blob.key, expected, start + actual))
     }
 
     fn current_chunk(&self, index: u64) -> Option<Arc<Chunk>> {

@@ -46,7 +46,7 @@ pub(super) async fn get(inner: &Arc<Inner>, key: &ObjectKey, size: u64, range: R
 async fn read_nothing(inner: &Inner, key: &ObjectKey, size: u64) -> Result<BlobStream> {
     match inner.store.head(&paths::object_path(key)).await {
         Ok(meta) if meta.size == size => Ok(stream::empty().boxed()),
-        Ok(meta) => Err(StorageError::corrupt(key, Damage::Size { expected: size, actual: meta.size })),
+        Ok(meta) => Err(StorageError::wrong_size(key, size, meta.size)),
         Err(error) => Err(inner.convert_error(Operation::Get, key, error).await),
     }
 }

@@ -16,11 +16,7 @@ use crate::paths;
 pub(super) async fn load(inner: &Inner, key: &ObjectKey, size: u64) -> Result<Arc<Checksums>> {
     let checksums = inner.checksums.get_or_load(key, read(inner, key, size)).await?;
     // The cache key does not include the size, so another caller may have cached checksums for a different size.
-    if checksums.size() == size {
-        Ok(checksums)
-    } else {
-        Err(StorageError::corrupt(key, Damage::Size { expected: size, actual: checksums.size() }))
-    }
+    if checksums.size() == size { Ok(checksums) } else { Err(StorageError::wrong_size(key, size, checksums.size())) }
 }
 
 async fn read(inner: &Inner, key: &ObjectKey, size: u64) -> Result<Arc<Checksums>> {

@@ -58,7 +58,7 @@ impl Blocks {
         if let Some(local) = &inner.local
             && tokio::fs::metadata(local.object(key)).await.is_ok_and(|metadata| !metadata.is_file())
         {
-            return Err(StorageError::corrupt(key, Damage::Size { expected: size, actual: 0 }));
+            return Err(StorageError::wrong_size(key, size, 0));
         }
         let path = paths::object_path(key);
         let options = GetOptions { range: Some(GetRange::Bounded(span.clone())), ..GetOptions::default() };
@@ -72,15 +72,13 @@ impl Blocks {
                 // outage. So the object's size is queried to tell the two apart.
                 let failure = translate(Operation::Get, key, error);
                 return Err(match inner.store.head(&path).await {
-                    Ok(meta) if meta.size != size => {
-                        StorageError::corrupt(key, Damage::Size { expected: size, actual: meta.size })
-                    }
+                    Ok(meta) if meta.size != size => StorageError::wrong_size(key, size, meta.size),
                     _ => failure,
                 });
             }
         };
         if response.meta.size != size || response.range != span {
-            return Err(StorageError::corrupt(key, Damage::Size { expected: size, actual: response.meta.size }));
+            return Err(StorageError::wrong_size(key, size, response.meta.size));
         }
         let (verified, source) = match response.payload {
             GetResultPayload::File(file, path) => {
@@ -174,7 +172,7 @@ impl Blocks {
         // The read ended early without an error. So the stored object is shorter than its recorded size, and is
         // reported as damaged.
         if received < requested.min(BLOCK_BYTES) || (!received.is_multiple_of(BLOCK_BYTES) && self.read < self.end) {
-            return Err(StorageError::corrupt(&self.key, Damage::Size { expected: self.end, actual: self.read }));
+            return Err(StorageError::wrong_size(&self.key, self.end, self.read));
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::configuration::rule as domain;
 use roadstead_proto::text::count;
 
-use crate::error::{ClientError, Result};
+use crate::error::{ClientError, InputError, Result};
 use crate::find::{self, Named as _};
 use crate::output::{CommandOutput, INCOMPLETE, cell, image, table, time};
 use crate::shared_upstreams::own_upstream;
@@ -138,6 +138,11 @@ impl<'a> Group<'a> {
 
     /// Tries a rule, and returns it with full names.
     async fn try_rule(&self, rule: domain::Rule, days: u32) -> Result<(domain::Rule, Received<RuleTrial>)> {
+        if let Some((own, flag)) = rule.registry.as_ref().zip(self.registry.as_ref())
+            && own != flag
+        {
+            return Err(InputError::TwoRegistries(cell(own), cell(flag)).into());
+        }
         let rule = domain::Rule { registry: rule.registry.or(self.registry.clone()), ..rule };
         let query = RuleTrialQuery { rule: rule.to_string(), days: Some(days.into()) };
         let trial = self.api.call("check the rule", v1::TRY_GROUP_RULE.id(self.name.clone()).fields(&query)).await?;

@@ -4,6 +4,7 @@ use std::error::Error as _;
 use std::{io, iter};
 
 use reqwest::StatusCode;
+use roadstead_api::spec;
 use serde_json::Value;
 
 use crate::connection::{TOKEN_VARIABLE, TokenSource, URL_VARIABLE};
@@ -137,9 +138,7 @@ pub(super) fn error_message(body: &[u8]) -> Option<String> {
         Value::Object(fields) => {
             let reasons = fields.iter().flat_map(|(field, reasons)| {
                 let reasons = reasons.as_array().map_or(std::slice::from_ref(reasons), Vec::as_slice);
-                // The API reports an error of the whole object under the field name `base`, which is not printed.
-                let subject = if field == "base" { String::new() } else { format!("{field} ") };
-                reasons.iter().map(move |reason| format!("{subject}{}", reason.as_str().unwrap_or("is invalid")))
+                reasons.iter().map(|reason| spec::field_message(field, reason.as_str().unwrap_or("is invalid")))
             });
             reasons.collect::<Vec<_>>().join("; ")
         }

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::failure::Failure;
 use crate::lifecycle::{Resource, Server, check_absent};
-use crate::schema::{Attribute, Schema, Type};
+use crate::schema::{Attribute, Schema};
 use crate::values::{Object, id};
 
 pub(super) struct CleanupPolicy;
@@ -19,7 +19,7 @@ fn with_id(mut policy: Object) -> Object {
 #[async_trait]
 impl Resource for CleanupPolicy {
     fn schema(&self) -> Schema {
-        let group = Attribute::required("group_id", Type::Id("group"), "The group.").replaces();
+        let group = Attribute::group("The group.");
         // `enabled` defaults to true here, although the API, like GitLab's, defaults to false. A user who declares a
         // policy in Terraform wants it to run.
         let settings = spec::CLEANUP_POLICY

@@ -66,7 +66,7 @@ impl Resource for Registry {
             name: "registry",
             description: "A virtual registry: one address for several upstreams, which are asked in order. Its upstreams stay when it is deleted.",
             attributes: vec![
-                Attribute::required("group_id", Type::Id("group"), "The group it belongs to.").replaces(),
+                Attribute::group("The group it belongs to."),
                 Attribute::of(&spec::REGISTRY, "name"),
                 Attribute::of(&spec::REGISTRY, "description"),
                 Attribute::of(&spec::REGISTRY, "anonymous_pull"),

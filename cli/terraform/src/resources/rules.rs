@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::failure::Failure;
 use crate::lifecycle::{Resource, Server, existing};
-use crate::schema::{Attribute, Schema, Type};
+use crate::schema::{Attribute, Schema};
 use crate::values::{Object, field, id};
 
 pub(super) struct Rules;
@@ -31,7 +31,7 @@ impl Resource for Rules {
             name: "rules",
             description: "The rules and pins of a group, which hold in all its registries. Pins and releases that were made elsewhere are left alone.",
             attributes: vec![
-                Attribute::required("group_id", Type::Id("group"), "The group.").replaces(),
+                Attribute::group("The group."),
                 Attribute::of(&spec::RULES, "rules").managing(without_manual),
                 Attribute::id("The ID of its group."),
             ],

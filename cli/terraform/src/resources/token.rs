@@ -19,7 +19,7 @@ impl Resource for Token {
             name: "token",
             description: "A token for pulls and for the API. Needs the role admin. Set `token_wo` to keep its value out of the state. Without it, the server generates a value, and the state contains it.",
             attributes: vec![
-                Attribute::required("group_id", Type::Id("group"), "The group that it has access to.").replaces(),
+                Attribute::group("The group that it has access to."),
                 Attribute::of(&spec::TOKEN, "name").replaces(),
 Attribute::of(&spec::TOKEN, "role").default(Role::Reader.name()).replaces(),
 Attribute::of(&spec::TOKEN, "expires_at").replaces(),

@@ -28,8 +28,7 @@ pub(super) fn data_source() -> Schema {
 }
 
 fn attributes() -> Vec<Attribute> {
-    let mut attributes =
-        vec![Attribute::required("group_id", Type::Id("group"), "The group it belongs to.").replaces()];
+    let mut attributes = vec![Attribute::group("The group it belongs to.")];
     attributes.extend(["name", "url", "username"].map(|name| Attribute::of(&spec::UPSTREAM, name)));
     attributes.extend([
         Attribute::write_only(
@@ -160,5 +159,36 @@ impl Resource for Upstream {
             return Err(Failure::new(format!("cannot {}: registry {number} {reason}", server.action)));
         }
         server.delete(v4::DELETE_UPSTREAM.id(id)).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn a_new_upstream_at_a_public_registry_must_set_host_only() {
+        let block = |url: &str, host_only: Option<bool>| {
+            let mut known: Object = attributes().iter().map(|one| (one.name.to_owned(), Value::Null)).collect();
+            let set = json!({ "group_id": "1", "name": "new", "url": url, "host_only": host_only });
+            known.extend(set.as_object().unwrap().clone());
+            Values { known, ..Values::default() }
+        };
+        let create = |block: Values| Upstream.check_plan(None, &block, &block);
+
+        let unset = block("https://quay.io", None);
+        let refused = create(unset.clone()).unwrap_err().to_string();
+        assert!(refused.starts_with("host_only must be set for a public registry"), "{refused}");
+        assert_eq!(Upstream.check_plan(Some(&unset.known), &unset, &unset), Ok(()), "an existing upstream");
+        for (url, host_only) in [
+            ("https://quay.io", Some(true)),
+            ("https://quay.io", Some(false)),
+            ("https://registry-1.docker.io", None),
+            ("https://registry.example", None),
+        ] {
+            assert_eq!(create(block(url, host_only)), Ok(()), "{url}");
+        }
     }
 }

@@ -166,3 +166,67 @@ async fn deleting_a_replaced_name_deletes_the_tag_of_the_replacement() {
     console.does(&["image", "delete", "old/app:7"]);
     console.until(|| console.json(&["tag", "history", IMAGE])["history"][0].is_null()).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_edited_rule_keeps_its_messages_only_for_the_same_image_and_names_what_it_displaces() {
+    let console = Console::new().await;
+    let [demo, other] = ["library/demo", "library/other"].map(|image| console.world.full_name(image));
+    console.does(&["rule", "add", "warn library/demo", "--reason", "it is old", "--instead", "hardened/demo"]);
+    console.does(&["rule", "add", "allow library/other"]);
+    let before = console.json(&["rule", "list"]);
+
+    let rules = console.json(&["rule", "edit", "1", "deny library/demo"]);
+    assert_eq!([&rules[0]["effect"], &rules[0]["reason"]], ["deny", "it is old"]);
+    assert_eq!(rules[0]["instead"], before[0]["instead"]);
+
+    let edited = console.does(&["rule", "edit", "1", "deny library/other"]);
+    assert!(edited.contains(&format!("in place of `allow {other}` and `deny {demo}`")), "{edited}");
+    let rules = console.json(&["rule", "list"]);
+    assert_eq!(rules.as_array().unwrap().len(), 1, "{rules}");
+    assert!(rules[0]["reason"].is_null() && rules[0]["instead"].is_null(), "{rules}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_rule_is_explained_in_a_plain_sentence() {
+    let console = Console::new().await;
+    console.does(&["registry", "create", "ci"]);
+    let refused = console.fails(64, &["rule", "add", "deny ** in ci", "--registry", "default"]);
+    assert!(refused.contains("the rule has `in ci`, but --registry is `default`"), "{refused}");
+    console.does(&["rule", "add", "deny ** in default", "--registry", "default"]);
+
+    let refused = console.fails(1, &["rule", "add", "deny ** until 2001-01-01"]);
+    assert!(refused.contains(": until must be in the future"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn apply_warns_of_a_doubtful_rule_unless_a_dry_run_would_try_it_without_its_upstream() {
+    let console = Console::new().await;
+    let rules = "[[group]]\npath = 'default'\nrules = [{ effect = 'deny', image = 'own.example/**' }]\n";
+    let upstream = "[[upstream]]\nname = 'own.example'\nurl = 'http://127.0.0.1:1'\n\
+                    [[registry]]\nname = 'default'\nupstreams = ['local', 'own.example']";
+    let warns = |text: &str, flags: &[&str]| {
+        let file = console.world.write("rules.toml", text);
+        let said = console.does(&[&["apply", "--file", &file], flags].concat());
+        said.contains("Warning about `deny own.example/**`: No upstream stands for the host")
+    };
+    assert!(!warns(&format!("{rules}{upstream}"), &["--dry-run"]));
+    assert!(warns(rules, &["--dry-run"]));
+    assert!(warns(rules, &[]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_history_of_a_short_name_that_only_mirrors_pull_is_that_of_docker_hub() {
+    let console = Console::new().await;
+    console.does(&["upstream", "update", "local", "--stands-for", "docker.io", "--host-only", "true"]);
+    console.does(&["upstream", "add", "own.example", "http://127.0.0.1:1", "--yes"]);
+    let url = format!("{}/v2/library/demo/manifests/{TAG}", console.roadstead.url);
+    assert_eq!(console.world.client.get(url).send().await.unwrap().status(), 200);
+
+    let history = |name| console.json(&["tag", "history", name]);
+    console.until(|| history("docker.io/library/demo:1")["history"][0].is_object()).await;
+    let short = history(IMAGE);
+    assert_eq!(
+        [&short["name"], &short["history"][0]["digest"]],
+        ["docker.io/library/demo", console.world.image.digest()]
+    );
+}

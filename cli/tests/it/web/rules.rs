@@ -71,3 +71,19 @@ async fn a_warning_is_edited_and_then_turned_into_a_replacement() {
     assert_eq!(listed(&admin).await, [format!("replace {name} with {target}")]);
     assert_eq!(world.get(&roadstead, "manifests/1").await.headers()["docker-content-digest"], hardened.digest());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_form_names_the_rule_that_a_new_one_displaces() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    let send =
+        async |effect, add| admin.send(FORM, &[("effect", effect), ("image", "library/demo"), ("add", add)]).await;
+    let name = world.full_name("library/demo");
+    assert_eq!(send("allow", "new").await.location, LIST);
+
+    let tried = send("deny", "").await.html;
+    assert!(tried.contains(&format!("It takes the place of “allow {name}”.")), "{tried}");
+    assert_eq!(send("deny", "new").await.location, LIST);
+    assert_eq!(listed(&admin).await, [format!("deny {name}")]);
+}

@@ -109,6 +109,12 @@ impl Candidate {
         self.tag().map_or(name.clone(), |tag| format!("{name}:{tag}"))
     }
 
+    /// The full name without the tag, if all upstreams stand for one host.
+    pub fn name_at_only_host(&self) -> Option<String> {
+        let (first, others) = self.permit.registry().upstreams.split_first()?;
+        others.iter().all(|view| view.host == first.host).then(|| first.full_name(self.permit.repository()))
+    }
+
     /// The warning that is sent with a manifest from `upstream`: that of a `warn` rule or a coming rule, else that the
     /// image was replaced, else `chosen`, the warning of the rule that selected the digest.
     pub fn notice<'a>(&'a self, upstream: UpstreamId, chosen: Option<&'a Notice>) -> Option<&'a Notice> {

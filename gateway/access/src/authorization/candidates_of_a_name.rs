@@ -87,6 +87,13 @@ pub fn before_rules(registry: &Arc<RegistryView>, request: &ImageRequest) -> Vec
     all
 }
 
+/// The full name of a requested image, whether or not it exists. `None` if the name may mean images at several hosts.
+pub fn full_name(registry: &Arc<RegistryView>, request: &ImageRequest) -> Option<String> {
+    let mut names = before_rules(registry, request).into_iter().map(|(view, repository)| view.full_name(&repository));
+    let first = names.next().or_else(|| Some(format!("{}/{}", request.host.as_ref()?, request.repository)))?;
+    names.all(|name| name == first).then_some(first)
+}
+
 /// A repository, and the upstreams that are asked for it in order.
 type Repository = (Arc<RegistryView>, RepositoryName);
 

@@ -14,7 +14,7 @@ mod registry_access;
 mod upstreams_that_own_or_allow;
 
 pub use candidate::{Candidate, Candidates, ImageRequest, Replaced};
-pub use candidates_of_a_name::{NoCandidate, before_rules, candidates};
+pub use candidates_of_a_name::{NoCandidate, before_rules, candidates, full_name};
 pub use denial::{Denial, RuleRefusal};
 pub use permit::Permit;
 pub use prefix_and_host_in_name::{request_for, split_host, split_prefix};

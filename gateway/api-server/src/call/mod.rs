@@ -155,6 +155,11 @@ impl Call {
         self.change_with(command, ChangeOptions::default()).await
     }
 
+    /// Applies a change, such as a deletion, whose response has no body.
+    pub(crate) async fn execute(&self, command: Command) -> Result<Reply, ApiError> {
+        self.change(command).await.map(|_| Reply::empty())
+    }
+
     /// Applies a change that creates or replaces an object. Returns the object's ID and the new configuration.
     pub(crate) async fn save(&self, command: Command) -> Result<(u64, Configuration), ApiError> {
         let (outcome, configuration) = self.change(command).await?;

@@ -53,6 +53,5 @@ async fn update(call: Call, fields: CleanupPolicySpec) -> Result<Reply, ApiError
 
 async fn delete(call: Call) -> Result<Reply, ApiError> {
     let group = call.group(&call.configuration().await?)?.id;
-    call.change(Command::DeleteCleanupPolicy(group)).await?;
-    Ok(Reply::empty())
+    call.execute(Command::DeleteCleanupPolicy(group)).await
 }

@@ -68,6 +68,5 @@ async fn shift(call: Call, LinkPosition { position }: LinkPosition) -> Result<Re
 
 async fn delete(call: Call) -> Result<Reply, ApiError> {
     let link = link(&call, &call.configuration().await?)?;
-    call.change(Command::Unlink(link.id)).await?;
-    Ok(Reply::empty())
+    call.execute(Command::Unlink(link.id)).await
 }

@@ -66,12 +66,10 @@ async fn update(call: Call, fields: RegistryFields) -> Result<Reply, ApiError> {
 
 async fn delete(call: Call) -> Result<Reply, ApiError> {
     let registry = call.registry_in_path().await?;
-    call.change(Command::DeleteRegistry(registry.id)).await?;
-    Ok(Reply::empty())
+    call.execute(Command::DeleteRegistry(registry.id)).await
 }
 
 async fn purge(call: Call) -> Result<Reply, ApiError> {
     let registry = call.registry_in_path().await?;
-    call.change(Command::PurgeRegistry(registry.id)).await?;
-    Ok(Reply::empty())
+    call.execute(Command::PurgeRegistry(registry.id)).await
 }

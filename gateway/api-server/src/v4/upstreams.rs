@@ -247,12 +247,10 @@ pub(crate) async fn amend(
 
 async fn delete(call: SettingsCall) -> Result<Reply, ApiError> {
     let upstream = call.upstream_in_path().await?;
-    call.change(Command::DeleteUpstream(upstream.id)).await?;
-    Ok(Reply::empty())
+    call.execute(Command::DeleteUpstream(upstream.id)).await
 }
 
 async fn purge(call: SettingsCall) -> Result<Reply, ApiError> {
     let upstream = call.upstream_in_path().await?;
-    call.change(Command::PurgeUpstream(upstream.id)).await?;
-    Ok(Reply::empty())
+    call.execute(Command::PurgeUpstream(upstream.id)).await
 }

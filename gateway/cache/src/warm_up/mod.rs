@@ -4,8 +4,8 @@
 //! running, so that clients come first.
 
 mod error;
+mod match_index_entries;
 mod rate_limit;
-mod select_platforms;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -279,7 +279,9 @@ impl WarmUp {
                 let entries = manifest::index_entries(bytes);
                 if !entries.is_empty() {
                     pending.extend(
-                        select_platforms::select(platform, &entries).into_iter().filter(|entry| visited.insert(*entry)),
+                        match_index_entries::select(platform, &entries)
+                            .into_iter()
+                            .filter(|entry| visited.insert(*entry)),
                     );
                 } else if manifest::children(bytes).is_empty() {
                     return Err(WarmUpError::UnknownManifest(digest));

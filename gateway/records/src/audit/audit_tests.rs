@@ -153,6 +153,7 @@ pub(super) fn audited_pull(image: &str, method: Method) -> AuditedPull {
         registry: RegistryId(1),
         repository: repository.parse().unwrap(),
         reference: Reference::Tag(tag.parse().unwrap()),
+        name: None,
         requested: None,
         operation: "manifest",
         method,

@@ -147,9 +147,15 @@ fn matches_image(image: &ImageFilter, record: &Record) -> bool {
         return true;
     }
     let separator = if pull.reference.contains(':') { '@' } else { ':' };
-    let requested = pull.requested.as_deref().and_then(|name| name.split_at_checked(name.find([':', '@'])?));
-    image.matches(&pull.image, &format!("{separator}{}", pull.reference))
-        || requested.is_some_and(|(repository, reference)| image.matches(repository, reference))
+    let requested = pull.requested.as_deref().and_then(|name| {
+        let path = name.find('/')?;
+        name.split_at_checked(path + name[path..].find([':', '@'])?)
+    });
+    let suffix = format!("{separator}{}", pull.reference);
+    pull.name
+        .as_ref()
+        .map_or_else(|| image.matches(&pull.image, &suffix), |name| image.matches_full_name(name, &suffix))
+        || requested.is_some_and(|(name, suffix)| image.matches_full_name(name, suffix))
 }
 
 /// Searches the lines of one audit log file, and adds the newest matching records to `found`. A line is parsed only if

@@ -23,6 +23,8 @@ pub struct AuditedPull {
     pub has_access: bool,
     pub registry: RegistryId,
     pub repository: RepositoryName,
+    /// The full name, if no upstream has answered and the repository has only one.
+    pub name: Option<String>,
     pub reference: Reference,
     /// The image that the client named, if a rule has replaced it.
     pub requested: Option<Box<str>>,
@@ -162,7 +164,7 @@ impl PullRecord {
         let line = line.text(r#","operation":""#).text(pull.operation);
         let line = line.text(r#"","method":""#).text(pull.method.as_str());
         let line = line.text(r#"","image":""#).text(pull.repository.as_str());
-        let name = names.host.map(|host| format!("{host}/{}", pull.repository));
+        let name = names.host.map(|host| format!("{host}/{}", pull.repository)).or_else(|| pull.name.clone());
         let line = line.text("\"").optional(r#","name":"#, name).text(r#","reference":""#);
         let line = match &pull.reference {
             Reference::Tag(tag) => line.text(tag.as_str()),

@@ -260,9 +260,9 @@ fn event_hash(event: &AuditEvent, client: u64, detail: Detail) -> u64 {
         AuditEvent::Pull(record) => {
             let pull = &record.pull;
             let outcome = &record.outcome;
-            let repository = (detail != Detail::Client).then_some(&pull.repository);
+            let repository = (detail != Detail::Client).then_some((&pull.repository, &pull.name, outcome.upstream));
             let request = (pull.principal.name().name, pull.client, &pull.reference, pull.operation, &pull.method);
-            let response = (outcome.status, outcome.cache, outcome.upstream, &outcome.digest, &outcome.error);
+            let response = (outcome.status, outcome.cache, &outcome.digest, &outcome.error);
             // The request id is included for the interim records of a long download, so that those of different
             // requests are not merged.
             let part = record.is_partial.then_some(&pull.request);
@@ -361,6 +361,37 @@ mod tests {
         assert!(lines.iter().map(|line| line.bytes.len() as u64).sum::<u64>() < DAILY_MAX / 2 + 2000);
         let tomorrow = merger.add(pull("a/b:1", "2001:db8::1", 24 * 3_600_000), DAILY_MAX, encode);
         assert_eq!(images(&[tomorrow.expect("a new day has space")]), [("a/b:1".to_owned(), 1)]);
+    }
+
+    #[test]
+    fn a_merged_record_never_has_the_name_of_another_host() {
+        let at_host = |host: &str| {
+            let mut event = pull("a/b:1", "10.0.0.1", 0);
+            if let AuditEvent::Pull(record) = &mut event {
+                record.pull.name = Some(format!("{host}/a/b"));
+            }
+            event
+        };
+        // The client has used this many bytes today, which decides the level of detail.
+        for (used, expected) in [
+            (0, &[("one.example/a/b", 30), ("two.example/a/b", 20)][..]),
+            (400_000, &[("one.example/a/b", 30), ("two.example/a/b", 20)]),
+            (600_000, &[("", 50)]),
+        ] {
+            let mut merger = EventMerger { day: Day::of(NOON), ..EventMerger::default() };
+            let event = at_host("one.example");
+            merger.bytes_of(&event).add(client_hash(&event), used);
+            let hosts = ["one.example"; 30].into_iter().chain(["two.example"; 20]);
+            let mut lines: Vec<_> = hosts.filter_map(|host| merger.add(at_host(host), DAILY_MAX, encode)).collect();
+            lines.extend(merger.take(encode));
+            let mut pulls = std::collections::BTreeMap::new();
+            for line in lines {
+                let record: serde_json::Value = serde_json::from_slice(&line.bytes).unwrap();
+                let name = record["name"].as_str().unwrap_or_default().to_owned();
+                *pulls.entry(name).or_insert(0) += record["count"].as_u64().unwrap_or(1);
+            }
+            assert_eq!(Vec::from_iter(pulls.iter().map(|(name, count)| (&**name, *count))), expected, "{used}");
+        }
     }
 
     #[test]

@@ -15,11 +15,10 @@ use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode};
 use http_body::{Body as _, Frame, SizeHint};
 use roadstead_access::authentication::Principal;
-use roadstead_access::authorization::Candidates;
+use roadstead_access::authorization::{self, Candidates, ImageRequest};
 use roadstead_base::headers::client_address::OverTls;
 use roadstead_base::telemetry::steps;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId};
-use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::records::story::{Cause, Step, Story};
 use roadstead_proto::trace::{ExportWhen, Span, TRACEPARENT, Trace, TraceContext};
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -40,8 +39,7 @@ pub struct StoryRequest {
     pub client: IpAddr,
     pub operation: &'static str,
     pub registry: Option<RegistryId>,
-    pub repository: Option<RepositoryName>,
-    pub reference: Option<Reference>,
+    pub image: Option<ImageRequest>,
 }
 
 /// Tracks a running request, and stores a diagnostic record of it if it fails or is slow. The record is written when
@@ -210,14 +208,20 @@ impl RunningStory {
 
     fn story(&self, explanation: Step, steps: Vec<Step>) -> Story {
         let name = self.principal.as_ref().map(Principal::name);
+        let (group, image) = (self.group(), self.request.image.as_ref());
+        let snapshot = self.log.snapshots.current();
+        // The full name would reveal the upstreams of another group's registry.
+        let registry = self.request.registry.and_then(|id| snapshot.registries.get(&id));
+        let registry = registry.filter(|view| Some(view.registry.group) == group && self.principal.is_some());
         Story {
             at: self.log.clock.now(),
             request_id: self.request.id.to_str().unwrap_or("-").to_owned(),
             gateway: self.log.gateway.clone(),
-            group: self.group(),
+            group,
             registry: self.request.registry,
-            repository: self.request.repository.clone(),
-            reference: self.request.reference.clone(),
+            repository: image.map(|image| image.repository.clone()),
+            name: registry.and_then(|registry| authorization::full_name(registry, image?)),
+            reference: image.and_then(|image| image.reference.clone()),
             operation: self.request.operation.to_owned(),
             principal: name.map(|name| name.with_kind(name.name)).unwrap_or_default(),
             account: name.map(|name| name.with_kind(name.account)).unwrap_or_default(),

@@ -2,6 +2,7 @@
 
 mod cooldowns;
 mod denials;
+mod full_names;
 mod pins;
 mod replacements;
 mod teams_and_dates;

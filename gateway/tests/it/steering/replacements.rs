@@ -123,7 +123,7 @@ async fn explain_why_and_the_audit_log_show_both_names() {
     let record = &office.audited("kind=pull&image=library/python:3.9", "requested").await[0];
     assert_eq!(
         [&record["requested"], &record["image"], &record["reference"]],
-        ["library/python:3.9", "python", "3.13"]
+        ["docker.io/library/python:3.9", "python", "3.13"]
     );
 
     office.add_rule("replace docker.io/library/python:3.9 with dhi.io/python:4").await;

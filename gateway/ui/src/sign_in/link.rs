@@ -18,7 +18,6 @@ use ring::digest::{SHA256, digest};
 use roadstead_api::endpoints_and_roles::ui::{SIGN_IN_LINK, SIGN_IN_LINK_LIFETIME};
 use roadstead_api::{Caller, v1};
 use roadstead_base::secrets::encryption::Purpose;
-use roadstead_gateway::Backend;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::image::digest::encode_hex;
 use roadstead_proto::time::Timestamp;
@@ -95,30 +94,26 @@ struct LinkPage<'a> {
 
 /// Creates a one-time sign-in link for the token in the header `PRIVATE-TOKEN`. A session cookie is not accepted,
 /// because a session could then prolong itself for ever.
-async fn create(
-    Extension(backend): Extension<Backend>,
-    Extension(browser): Extension<Arc<Browser>>,
-    Extension(api): Extension<Api>,
-) -> Result {
+async fn create(Extension(browser): Extension<Arc<Browser>>, Extension(api): Extension<Api>) -> Result {
     let token = browser.headers.get("private-token").and_then(|token| token.to_str().ok());
     let token = Secret::new(token.ok_or_else(PageError::not_found)?);
     if api.transport.with_token(&token).call(v1::WHOAMI).await?.token_id.is_none() {
         return Err(PageError::new(StatusCode::FORBIDDEN, super::OF_A_JOB));
     }
-    let code = seal(&backend.keyring, Purpose::SignInLink, browser.clock.now.after(SIGN_IN_LINK_LIFETIME), &token)?;
+    let code =
+        seal(&browser.backend.keyring, Purpose::SignInLink, browser.clock.now.after(SIGN_IN_LINK_LIFETIME), &token)?;
     Ok(([(CONTENT_TYPE, "application/json")], format!("\"{PATH}?code={code}\"")).into_response())
 }
 
 async fn open(
     State(link): State<Arc<UnusedLink>>,
-    Extension(backend): Extension<Backend>,
     Extension(browser): Extension<Arc<Browser>>,
     Extension(api): Extension<Api>,
     visit: Option<Extension<Visit>>,
     method: Method,
 ) -> Result {
     let code = browser.query.text("code");
-    let sealed = match unseal(&backend.keyring, Purpose::SignInLink, browser.clock.now, code) {
+    let sealed = match unseal(&browser.backend.keyring, Purpose::SignInLink, browser.clock.now, code) {
         Some(sealed) => Some((api.transport.with_token(&sealed.content).call(v1::WHOAMI).await?, sealed)),
         None => None,
     };
@@ -136,7 +131,7 @@ async fn open(
     }
     let token = match &sealed {
         Some((caller, sealed)) => {
-            let is_unused = backend.sessions.use_link(caller, sealed.ends_at).await;
+            let is_unused = browser.backend.sessions.use_link(caller, sealed.ends_at).await;
             is_unused
                 .map_err(|_| PageError::new(StatusCode::SERVICE_UNAVAILABLE, NO_WRITES))?
                 .then(|| sealed.content.clone())
@@ -144,7 +139,7 @@ async fn open(
         None => link.redeem(code, browser.clock.now),
     };
     match token {
-        Some(token) => super::enter(&backend, &browser, api, &token, "").await,
+        Some(token) => super::enter(&browser, api, &token, "").await,
         None => Ok((StatusCode::FORBIDDEN, page(true)?).into_response()),
     }
 }

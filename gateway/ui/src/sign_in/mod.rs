@@ -56,74 +56,58 @@ struct SignIn<'a> {
     refusal: Option<&'a str>,
 }
 
-fn page(backend: &Backend, browser: &Browser, refusal: Option<&str>) -> Result {
-    let provider = backend.provider.as_ref().map(|provider| {
+fn page(browser: &Browser, refusal: Option<&str>) -> Result {
+    let provider = browser.backend.provider.as_ref().map(|provider| {
         let link = Fields::of("next", browser.query.text("next")).link(provider::PATH);
         (provider.provider_name().unwrap_or_else(|| "single sign-on".to_owned()), link)
     });
     layout::render(browser, None, "Sign in", &SignIn { browser, provider, refusal })
 }
 
-async fn show(
-    Extension(backend): Extension<Backend>,
-    Extension(browser): Extension<Arc<Browser>>,
-    visit: Option<Extension<Visit>>,
-) -> Result {
-    let mut response = page(&backend, &browser, None)?;
+async fn show(Extension(browser): Extension<Arc<Browser>>, visit: Option<Extension<Visit>>) -> Result {
+    let mut response = page(&browser, None)?;
     // If the browser still has the cookie of an ended session, delete it. The cookie may hold a revoked token, and each
     // request with that token would count as a failed sign-in.
-    if visit.is_none() && SESSION.get(&backend.keyring, &browser).is_some() {
+    if visit.is_none() && SESSION.get(&browser).is_some() {
         response.headers_mut().append(SET_COOKIE, SESSION.delete(&browser));
     }
     Ok(response)
 }
 
-async fn with_token(
-    Extension(backend): Extension<Backend>,
-    Extension(browser): Extension<Arc<Browser>>,
-    Extension(api): Extension<Api>,
-) -> Result {
+async fn with_token(Extension(browser): Extension<Arc<Browser>>, Extension(api): Extension<Api>) -> Result {
     let token = Secret::new(browser.form.text("token"));
-    let refusal = match enter(&backend, &browser, api, &token, browser.query.text("next")).await {
+    let refusal = match enter(&browser, api, &token, browser.query.text("next")).await {
         Err(error) if error.status == StatusCode::UNAUTHORIZED => UNKNOWN,
         Err(error) if error.status == StatusCode::FORBIDDEN => OF_A_JOB,
         entered => return entered,
     };
-    Ok((StatusCode::FORBIDDEN, page(&backend, &browser, Some(refusal))?).into_response())
+    Ok((StatusCode::FORBIDDEN, page(&browser, Some(refusal))?).into_response())
 }
 
 /// Begins a session with `token`, for every sign-in method. The cookie is always a new one, which prevents session
 /// fixation.
-async fn enter(backend: &Backend, browser: &Browser, api: Api, token: &Secret, next: &str) -> Result {
+async fn enter(browser: &Browser, api: Api, token: &Secret, next: &str) -> Result {
     let api = api.transport.with_token(token);
     let caller = api.call(v1::WHOAMI).await?;
     if caller.kind == "job" {
         return Err(PageError::new(StatusCode::FORBIDDEN, OF_A_JOB));
     }
-    let cookie = session_cookie(backend, browser, caller.token_id, token)?;
-    backend.sessions.signed_in(&caller, api.transport.origin().1).await;
+    let cookie = session_cookie(browser, caller.token_id, token)?;
+    browser.backend.sessions.signed_in(&caller, api.transport.origin().1).await;
     Ok(([(SET_COOKIE, cookie)], Redirect::to(local_target(next))).into_response())
 }
 
 /// The `Set-Cookie` value that begins a session. `token_id` is `None` for a person who signed in with OpenID Connect.
-pub fn session_cookie(
-    backend: &Backend,
-    browser: &Browser,
-    token_id: Option<u64>,
-    token: &Secret,
-) -> Result<HeaderValue> {
+pub fn session_cookie(browser: &Browser, token_id: Option<u64>, token: &Secret) -> Result<HeaderValue> {
     let token_id = token_id.map(|id| id.to_string()).unwrap_or_default();
-    SESSION.set(&backend.keyring, browser, &Secret::new(format!("{token_id} {}", token.expose())))
+    SESSION.set(browser, &Secret::new(format!("{token_id} {}", token.expose())))
 }
 
-async fn sign_out(
-    Extension(backend): Extension<Backend>,
-    Extension(browser): Extension<Arc<Browser>>,
-    visit: Option<Extension<Visit>>,
-) -> Result {
+async fn sign_out(Extension(browser): Extension<Arc<Browser>>, visit: Option<Extension<Visit>>) -> Result {
     let cookie = [(SET_COOKIE, SESSION.delete(&browser))];
     if let Some(Extension(visit)) = visit
-        && backend
+        && browser
+            .backend
             .sessions
             .sign_out(&visit.caller, visit.session_ends_at, visit.api.transport.origin().1)
             .await

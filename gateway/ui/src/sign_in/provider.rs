@@ -10,7 +10,6 @@ use axum::{Extension, Router};
 use http::StatusCode;
 use http::header::SET_COOKIE;
 use roadstead_access::authentication::identity_providers::code_flow::{Attempt, SignInError};
-use roadstead_gateway::Backend;
 use roadstead_proto::configuration::secret::Secret;
 
 use crate::api::Api;
@@ -118,27 +117,23 @@ fn failed(browser: &Browser, failure: Failure, next: &str) -> Result {
     Ok((status, layout::render(browser, None, "Not signed in", &page)?).into_response())
 }
 
-async fn begin(Extension(backend): Extension<Backend>, Extension(browser): Extension<Arc<Browser>>) -> Result {
-    let provider = backend.provider.as_ref().ok_or_else(PageError::not_found)?;
+async fn begin(Extension(browser): Extension<Arc<Browser>>) -> Result {
+    let provider = browser.backend.provider.as_ref().ok_or_else(PageError::not_found)?;
     let next = Some(browser.query.text("next")).filter(|next| next.len() <= NEXT_MAX).unwrap_or_default();
     let (url, attempt) = match provider.begin(format!("{}{CALLBACK}", browser.base_url)).await {
         Ok(begun) => begun,
         Err(error) => return failed(&browser, Failure::SignIn(error), next),
     };
     let content = Secret::new(serde_json::to_string(&(attempt, next)).map_err(PageError::internal)?);
-    let cookie = ATTEMPT.set(&backend.keyring, &browser, &content)?;
+    let cookie = ATTEMPT.set(&browser, &content)?;
     Ok(([(SET_COOKIE, cookie)], Redirect::to(url.as_str())).into_response())
 }
 
-async fn finish(
-    Extension(backend): Extension<Backend>,
-    Extension(browser): Extension<Arc<Browser>>,
-    Extension(api): Extension<Api>,
-) -> Result {
-    let provider = backend.provider.as_ref().ok_or_else(PageError::not_found)?;
+async fn finish(Extension(browser): Extension<Arc<Browser>>, Extension(api): Extension<Api>) -> Result {
+    let provider = browser.backend.provider.as_ref().ok_or_else(PageError::not_found)?;
     let query = &browser.query;
     let parse = |cookie: Unsealed| serde_json::from_str::<(Attempt, String)>(cookie.content.expose()).ok();
-    let attempt = ATTEMPT.get(&backend.keyring, &browser).and_then(parse);
+    let attempt = ATTEMPT.get(&browser).and_then(parse);
     // Checking `state` prevents login CSRF: another site can send the browser here with the code of its own account,
     // but it does not know the state.
     let Some((attempt, next)) = attempt.filter(|(attempt, _)| attempt.state == query.text("state")) else {
@@ -151,7 +146,7 @@ async fn finish(
     } else {
         let (client, request) = api.transport.origin();
         match provider.finish(&attempt, code, client, request).await {
-            Ok(token) => super::enter(&backend, &browser, api, &token, &next).await?,
+            Ok(token) => super::enter(&browser, api, &token, &next).await?,
             Err(error) => failed(&browser, Failure::SignIn(error), &next)?,
         }
     };

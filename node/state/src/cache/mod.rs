@@ -1,9 +1,9 @@
 //! Cache entries: how they are recorded, listed, used and removed.
 
 pub(crate) mod content_of_images;
+pub(crate) mod drop_entries_over_quota;
 pub(crate) mod entries;
 mod entry_index;
-pub(crate) mod entry_quota;
 pub(crate) mod invalidated_entries;
 pub(crate) mod last_used;
 pub(crate) mod references;

@@ -12,7 +12,6 @@ use super::content_of_images::{self, KeepingRules, RepositoryImages};
 use super::entries::{digest_entry, is_image};
 use super::entry_index::{self, IndexPosition};
 use crate::cache::references;
-use crate::configuration::links;
 use crate::rows::{load, store};
 use crate::table::{self, Table};
 use crate::{ApplyError, Context};
@@ -70,7 +69,7 @@ fn remove_children(context: &mut Context<'_>, manifest: &EntryRef, key: &[u8]) -
 /// Removes a cache entry. For a tag or manifest, also removes the content that no other image of the repository
 /// references.
 pub(crate) fn purge(context: &mut Context<'_>, entry: &EntryRef) -> Result<Outcome, ApplyError> {
-    let links = links::all(context)?;
+    let links = context.all()?;
     if let Some(digest) = steered_digest(context, entry, &links)? {
         return purge(context, &digest_entry(entry, digest));
     }

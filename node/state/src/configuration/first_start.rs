@@ -8,8 +8,6 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 
 use super::{prefixes, upstreams};
-use crate::rows::store;
-use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
 
 pub(crate) fn bootstrap(context: &mut Context<'_>, bootstrap: &Bootstrap) -> Result<Outcome, ApplyError> {
@@ -32,8 +30,8 @@ pub(crate) fn bootstrap(context: &mut Context<'_>, bootstrap: &Bootstrap) -> Res
     let mut registry = Registry::new(id, group.id, bootstrap.registry_name.clone(), context.revision, now);
     registry.official_images = true;
     registry.prefix = prefixes::choose(context, &group, &registry)?;
-    store(context.rows, Table::Groups, &id_key(group.id.0), &group)?;
-    store(context.rows, Table::Registries, &id_key(registry.id.0), &registry)?;
+    context.store(&group)?;
+    context.store(&registry)?;
     prefixes::claim(context, &group, &registry)?;
     for (position, settings) in (1..).zip(&bootstrap.upstreams) {
         upstreams::add(context, &registry, position, settings)?;

@@ -9,7 +9,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 
 use super::size_limit;
-use crate::rows::{load, load_all, store};
+use crate::rows::load;
 use crate::table::{self, Table, id_key};
 use crate::{ApplyError, Context};
 
@@ -19,9 +19,9 @@ const COUNTED_ID_MAX: u64 = u32::MAX as u64;
 
 pub(super) fn find(context: &Context<'_>, group: &GroupRef) -> Result<Option<GroupId>, ApplyError> {
     Ok(match group {
-        GroupRef::Id(id) => load::<Group>(context.rows, Table::Groups, &id_key(id.0))?.map(|group| group.id),
+        GroupRef::Id(id) => context.find::<Group>(id.0)?.map(|group| group.id),
         GroupRef::Path(path) => {
-            let groups: Vec<Group> = load_all(context.rows, Table::Groups, &[])?;
+            let groups: Vec<Group> = context.all()?;
             groups.into_iter().find(|group| group.path == path.as_str()).map(|group| group.id)
         }
     })
@@ -53,8 +53,7 @@ pub(crate) fn create(context: &mut Context<'_>, path: &GroupPath) -> Result<Outc
     }
     let group = new(context, &reference)?;
     size_limit::check(context, None, None, &group)?;
-    store(context.rows, Table::Groups, &id_key(group.id.0), &group)?;
-    context.configuration_changed();
+    context.store_change(&group)?;
     Ok(Outcome::GroupCreated(group.id))
 }
 
@@ -77,11 +76,11 @@ pub(crate) fn delete(context: &mut Context<'_>, id: GroupId) -> Result<Outcome, 
 }
 
 fn check_unused(context: &Context<'_>, id: GroupId) -> Result<(), ApplyError> {
-    let groups: Vec<Group> = load_all(context.rows, Table::Groups, &[])?;
-    let registries: Vec<Registry> = load_all(context.rows, Table::Registries, &[])?;
-    let upstreams: Vec<Upstream> = load_all(context.rows, Table::Upstreams, &[])?;
-    let tokens: Vec<Token> = load_all(context.rows, Table::Tokens, &[])?;
-    let claim_rules: Vec<ClaimRule> = load_all(context.rows, Table::ClaimRules, &[])?;
+    let groups: Vec<Group> = context.all()?;
+    let registries: Vec<Registry> = context.all()?;
+    let upstreams: Vec<Upstream> = context.all()?;
+    let tokens: Vec<Token> = context.all()?;
+    let claim_rules: Vec<ClaimRule> = context.all()?;
     let gitlab: Option<GitLabInstance> = load(context.rows, Table::GitLab, table::GITLAB_KEY)?;
     let mut project_rules = gitlab.iter().flat_map(|gitlab| gitlab.rules.as_slice());
     let refusal = if groups.first().is_some_and(|first| first.id == id) {

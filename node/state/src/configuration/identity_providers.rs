@@ -9,12 +9,12 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 
 use super::size_limit;
-use crate::rows::{load, load_all, store};
-use crate::table::{self, Table, id_key};
+use crate::rows::{load, store};
+use crate::table::{self, Table};
 use crate::{ApplyError, Context};
 
 fn provider(context: &Context<'_>, id: IdentityProviderId) -> Result<IdentityProvider, ApplyError> {
-    Ok(load(context.rows, Table::IdentityProviders, &id_key(id.0))?.ok_or(Refusal::NoIdentityProvider(id))?)
+    Ok(context.find(id.0)?.ok_or(Refusal::NoIdentityProvider(id))?)
 }
 
 pub(crate) fn put_provider(
@@ -24,7 +24,7 @@ pub(crate) fn put_provider(
     at_most: usize,
 ) -> Result<Outcome, ApplyError> {
     let before = id.map(|id| provider(context, id)).transpose()?;
-    let mut others: Vec<IdentityProvider> = load_all(context.rows, Table::IdentityProviders, &[])?;
+    let mut others: Vec<IdentityProvider> = context.all()?;
     others.retain(|other| Some(other.id) != id);
     if others.iter().any(|other| other.settings.name == settings.name) {
         return Err(Refusal::NameTaken.into());
@@ -40,17 +40,12 @@ pub(crate) fn put_provider(
     };
     let provider = IdentityProvider { id, settings: settings.clone(), created_at, updated_at: now };
     size_limit::check(context, None, before.as_ref(), &provider)?;
-    store(context.rows, Table::IdentityProviders, &id_key(id.0), &provider)?;
+    context.store(&provider)?;
     let proof = |of: &ProviderSettings| (of.issuer.clone(), of.audience.clone(), of.jwks.clone());
     if before.is_some_and(|before| proof(&before.settings) != proof(settings)) {
-        let rules: Vec<ClaimRule> = load_all(context.rows, Table::ClaimRules, &[])?;
+        let rules: Vec<ClaimRule> = context.all()?;
         for rule in rules.into_iter().filter(|rule| rule.settings.provider == id) {
-            store(
-                context.rows,
-                Table::ClaimRules,
-                &id_key(rule.id.0),
-                &ClaimRule { admission: context.revision, ..rule },
-            )?;
+            context.store(&ClaimRule { admission: context.revision, ..rule })?;
         }
     }
     context.configuration_changed();
@@ -59,18 +54,18 @@ pub(crate) fn put_provider(
 
 pub(crate) fn delete_provider(context: &mut Context<'_>, id: IdentityProviderId) -> Result<Outcome, ApplyError> {
     provider(context, id)?;
-    for rule in load_all::<ClaimRule>(context.rows, Table::ClaimRules, &[])? {
+    for rule in context.all::<ClaimRule>()? {
         if rule.settings.provider == id {
-            context.rows.delete(Table::ClaimRules, &id_key(rule.id.0))?;
+            context.delete::<ClaimRule>(rule.id.0)?;
         }
     }
-    context.rows.delete(Table::IdentityProviders, &id_key(id.0))?;
+    context.delete::<IdentityProvider>(id.0)?;
     context.configuration_changed();
     Ok(Outcome::Done)
 }
 
 fn rule(context: &Context<'_>, id: ClaimRuleId) -> Result<ClaimRule, ApplyError> {
-    Ok(load(context.rows, Table::ClaimRules, &id_key(id.0))?.ok_or(Refusal::NoClaimRule(id))?)
+    Ok(context.find(id.0)?.ok_or(Refusal::NoClaimRule(id))?)
 }
 
 pub(crate) fn put_rule(
@@ -82,7 +77,7 @@ pub(crate) fn put_rule(
     let before = id.map(|id| rule(context, id)).transpose()?;
     provider(context, settings.provider)?;
     context.group(settings.group)?;
-    let others: Vec<ClaimRule> = load_all(context.rows, Table::ClaimRules, &[])?;
+    let others: Vec<ClaimRule> = context.all()?;
     let has_same_provider = |other: &&ClaimRule| other.settings.provider == settings.provider && Some(other.id) != id;
     if others.iter().filter(has_same_provider).count() >= at_most {
         return Err(Refusal::TooManyClaimRules(at_most).into());
@@ -101,14 +96,13 @@ pub(crate) fn put_rule(
     let admission = before.as_ref().filter(is_same).map_or(context.revision, |before| before.admission);
     let rule = ClaimRule { id, settings: settings.clone(), admission, created_at, updated_at: now };
     size_limit::check(context, None, before.as_ref(), &rule)?;
-    store(context.rows, Table::ClaimRules, &id_key(id.0), &rule)?;
-    context.configuration_changed();
+    context.store_change(&rule)?;
     Ok(Outcome::ClaimRulePut(id))
 }
 
 pub(crate) fn delete_rule(context: &mut Context<'_>, id: ClaimRuleId) -> Result<Outcome, ApplyError> {
     rule(context, id)?;
-    context.rows.delete(Table::ClaimRules, &id_key(id.0))?;
+    context.delete::<ClaimRule>(id.0)?;
     context.configuration_changed();
     Ok(Outcome::Done)
 }

@@ -12,17 +12,11 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 
 use super::size_limit;
-use crate::rows::{load, load_all, store};
-use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
-
-pub(crate) fn all(context: &Context<'_>) -> Result<Vec<Link>, ApplyError> {
-    Ok(load_all(context.rows, Table::Links, &[])?)
-}
 
 /// The links that attach upstreams to a virtual registry, in the order in which the upstreams are asked.
 pub(super) fn of_registry(context: &Context<'_>, registry: RegistryId) -> Result<Vec<Link>, ApplyError> {
-    let mut links = all(context)?;
+    let mut links = context.all::<Link>()?;
     links.retain(|link| link.registry == registry);
     links.sort_by_key(|link| link.position);
     Ok(links)
@@ -70,7 +64,7 @@ pub(super) fn add(
 ) -> Result<LinkId, ApplyError> {
     let link = new_link(context, registry, upstream, position);
     context.counters.last_link = link.id.0;
-    store(context.rows, Table::Links, &id_key(link.id.0), &link)?;
+    context.store(&link)?;
     Ok(link.id)
 }
 
@@ -83,7 +77,7 @@ fn new_link(context: &Context<'_>, registry: RegistryId, upstream: UpstreamId, p
 fn store_positions(context: &mut Context<'_>, links: &[Link]) -> Result<(), ApplyError> {
     for (position, link) in (1..).zip(links) {
         if link.position != position {
-            store(context.rows, Table::Links, &id_key(link.id.0), &Link { position, ..*link })?;
+            context.store(&Link { position, ..*link })?;
         }
     }
     Ok(())
@@ -93,7 +87,7 @@ fn store_positions(context: &mut Context<'_>, links: &[Link]) -> Result<(), Appl
 pub(super) fn invalidate_routes(context: &mut Context<'_>, id: RegistryId) -> Result<(), ApplyError> {
     let mut registry = context.registry(id)?;
     registry.routing = context.revision;
-    Ok(store(context.rows, Table::Registries, &id_key(id.0), &registry)?)
+    context.store(&registry)
 }
 
 /// Detaches an upstream from a virtual registry, and renumbers the remaining upstreams. The registry also forgets which
@@ -102,14 +96,14 @@ pub(super) fn remove(context: &mut Context<'_>, registry: RegistryId, upstream: 
     let (removed, remaining): (Vec<_>, Vec<_>) =
         of_registry(context, registry)?.into_iter().partition(|link| link.upstream == upstream);
     for link in removed {
-        context.rows.delete(Table::Links, &id_key(link.id.0))?;
+        context.delete::<Link>(link.id.0)?;
     }
     store_positions(context, &remaining)?;
     invalidate_routes(context, registry)
 }
 
 fn link(context: &Context<'_>, id: LinkId) -> Result<Link, ApplyError> {
-    Ok(load(context.rows, Table::Links, &id_key(id.0))?.ok_or(Refusal::NoLink(id))?)
+    Ok(context.find(id.0)?.ok_or(Refusal::NoLink(id))?)
 }
 
 pub(crate) fn create(
@@ -169,11 +163,11 @@ pub(crate) fn replace(
     }
 
     for removed in before.iter().filter(|link| !upstreams.contains(&link.upstream)) {
-        context.rows.delete(Table::Links, &id_key(removed.id.0))?;
+        context.delete::<Link>(removed.id.0)?;
     }
     for (position, &upstream) in (1..).zip(upstreams) {
         match link_of(upstream) {
-            Some(link) => store(context.rows, Table::Links, &id_key(link.id.0), &Link { position, ..*link })?,
+            Some(link) => context.store(&Link { position, ..*link })?,
             None => add(context, registry.id, upstream, position).map(drop)?,
         }
     }

@@ -1,7 +1,7 @@
 //! Applies the commands that change the configuration. These modules enforce unique names, detect conflicting changes,
 //! and delete dependent objects.
 
-pub(crate) mod cleanup_policies_and_schedule;
+pub(crate) mod cleanup_settings_and_schedule;
 pub(crate) mod first_start;
 pub(crate) mod groups;
 pub(crate) mod identity_providers;

@@ -20,7 +20,7 @@ fn key(prefix: &Prefix) -> &[u8] {
 }
 
 fn is_in_use(context: &Context<'_>, claim: &PrefixClaim) -> Result<bool, ApplyError> {
-    let registry: Option<Registry> = load(context.rows, Table::Registries, &id_key(claim.registry.0))?;
+    let registry: Option<Registry> = context.find(claim.registry.0)?;
     Ok(registry.is_some_and(|registry| registry.prefix.as_ref() == Some(&claim.prefix)))
 }
 

@@ -1,14 +1,13 @@
 //! Virtual registries.
 
 use roadstead_proto::configuration::registry::{GroupId, GroupRef, Link, Registry, RegistryId, UpstreamId};
+use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::metadata::command::{CreateRegistry, UpdateRegistry};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::text::DisplayName;
 
 use super::{groups, links, prefixes, rules_and_pins, size_limit, upstreams};
-use crate::rows::{load_all, store};
-use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
 
 pub(crate) fn create(context: &mut Context<'_>, create: &CreateRegistry) -> Result<Outcome, ApplyError> {
@@ -42,16 +41,16 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateRegistry) -> Resu
     registry.prefix = prefixes::choose(context, &group, &registry)?;
     size_limit::check(context, Some(group.id), None, &registry)?;
     if existing.is_none() {
-        store(context.rows, Table::Groups, &id_key(group.id.0), &group)?;
+        context.store(&group)?;
     }
-    store(context.rows, Table::Registries, &id_key(id.0), &registry)?;
+    context.store(&registry)?;
     prefixes::claim(context, &group, &registry)?;
     context.configuration_changed();
     Ok(Outcome::RegistryCreated { registry: id, group: group.id })
 }
 
 fn of_group(context: &Context<'_>, group: GroupId) -> Result<Vec<Registry>, ApplyError> {
-    let mut registries: Vec<Registry> = load_all(context.rows, Table::Registries, &[])?;
+    let mut registries: Vec<Registry> = context.all()?;
     registries.retain(|registry| registry.group == group);
     Ok(registries)
 }
@@ -105,7 +104,7 @@ pub(crate) fn update(context: &mut Context<'_>, update: &UpdateRegistry) -> Resu
         registry.updated_at = context.counters.now;
     }
     size_limit::check(context, Some(registry.group), Some(&before), &registry)?;
-    store(context.rows, Table::Registries, &id_key(registry.id.0), &registry)?;
+    context.store(&registry)?;
     rules_and_pins::rename_registry(context, registry.group, &before.name, Some(&registry.name))?;
     prefixes::claim(context, &group, &registry)?;
     context.configuration_changed();
@@ -116,12 +115,12 @@ pub(crate) fn delete(context: &mut Context<'_>, id: RegistryId) -> Result<Outcom
     let registry = context.registry(id)?;
     let (links, exclusive) = upstreams_of(context, &registry)?;
     for link in links {
-        context.rows.delete(Table::Links, &id_key(link.id.0))?;
+        context.delete::<Link>(link.id.0)?;
     }
     for upstream in exclusive {
-        context.rows.delete(Table::Upstreams, &id_key(upstream.0))?;
+        context.delete::<Upstream>(upstream.0)?;
     }
-    context.rows.delete(Table::Registries, &id_key(id.0))?;
+    context.delete::<Registry>(id.0)?;
     rules_and_pins::rename_registry(context, registry.group, &registry.name, None)?;
     context.configuration_changed();
     Ok(Outcome::Done)
@@ -144,7 +143,7 @@ pub(crate) fn purge(context: &mut Context<'_>, id: RegistryId) -> Result<Outcome
 /// belong to the same group, and no other registry uses them.
 fn upstreams_of(context: &Context<'_>, registry: &Registry) -> Result<(Vec<Link>, Vec<UpstreamId>), ApplyError> {
     let (own, others): (Vec<_>, Vec<_>) =
-        links::all(context)?.into_iter().partition(|link| link.registry == registry.id);
+        context.all::<Link>()?.into_iter().partition(|link| link.registry == registry.id);
     let mut exclusive = Vec::new();
     for Link { upstream, .. } in &own {
         let is_shared = others.iter().any(|other| other.upstream == *upstream);

@@ -7,7 +7,7 @@ use roadstead_proto::metadata::refusal::Refusal;
 
 use super::size_limit;
 use crate::rows::store;
-use crate::table::{self, Table, id_key};
+use crate::table::{self, Table};
 use crate::{ApplyError, Context};
 
 pub(crate) fn change(
@@ -30,8 +30,7 @@ pub(crate) fn change(
         store(context.rows, Table::Pins, &table::pin_key(id, pin), pin)?;
     }
     let group = Group { rules: rules.filtered(|rule| rule.effect != Effect::Pin), ..before };
-    store(context.rows, Table::Groups, &id_key(id.0), &group)?;
-    context.configuration_changed();
+    context.store_change(&group)?;
     Ok(Outcome::Done)
 }
 
@@ -50,5 +49,5 @@ pub(super) fn rename_registry(
         rule.registry = new.map(str::to_owned);
         new.is_some()
     });
-    Ok(store(context.rows, Table::Groups, &id_key(group.id.0), &group)?)
+    context.store(&group)
 }

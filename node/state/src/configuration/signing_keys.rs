@@ -7,8 +7,6 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 
-use crate::rows::{load, load_all, store};
-use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
 
 pub(crate) fn add(
@@ -17,33 +15,31 @@ pub(crate) fn add(
     public: [u8; 32],
     newest: Option<SigningKeyId>,
 ) -> Result<Outcome, ApplyError> {
-    let keys: Vec<SigningKey> = load_all(context.rows, Table::SigningKeys, &[])?;
+    let keys: Vec<SigningKey> = context.all()?;
     if keys.iter().map(|key| key.id).max() != newest {
         return Err(Refusal::Changed.into());
     }
     let now = context.counters.now;
     let is_expired = |key: &&SigningKey| key.retired_at.is_some_and(|at| at.after(limits::SIGNING_KEY_KEPT) < now);
     for key in keys.iter().filter(is_expired) {
-        context.rows.delete(Table::SigningKeys, &id_key(key.id.0))?;
+        context.delete::<SigningKey>(key.id.0)?;
     }
     context.counters.last_signing_key += 1;
     let id = SigningKeyId(context.counters.last_signing_key);
     let key = SigningKey { id, sealed: sealed.clone(), public, created_at: now, retired_at: None };
-    store(context.rows, Table::SigningKeys, &id_key(id.0), &key)?;
-    context.configuration_changed();
+    context.store_change(&key)?;
     Ok(Outcome::SigningKeyAdded(id))
 }
 
 fn key(context: &Context<'_>, id: SigningKeyId) -> Result<SigningKey, ApplyError> {
-    Ok(load(context.rows, Table::SigningKeys, &id_key(id.0))?.ok_or(Refusal::NoSigningKey(id))?)
+    Ok(context.find(id.0)?.ok_or(Refusal::NoSigningKey(id))?)
 }
 
 pub(crate) fn retire(context: &mut Context<'_>, id: SigningKeyId) -> Result<Outcome, ApplyError> {
     let mut key = key(context, id)?;
     if key.retired_at.is_none_or(|at| at > context.counters.now) {
         key.retired_at = Some(context.counters.now);
-        store(context.rows, Table::SigningKeys, &id_key(id.0), &key)?;
-        context.configuration_changed();
+        context.store_change(&key)?;
     }
     Ok(Outcome::Done)
 }
@@ -54,7 +50,6 @@ pub(crate) fn reseal(
     sealed: &SealedSecret,
 ) -> Result<Outcome, ApplyError> {
     let key = SigningKey { sealed: sealed.clone(), ..key(context, id)? };
-    store(context.rows, Table::SigningKeys, &id_key(id.0), &key)?;
-    context.configuration_changed();
+    context.store_change(&key)?;
     Ok(Outcome::Done)
 }

@@ -14,13 +14,13 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::row::LastUse;
 
 use super::size_limit;
-use crate::rows::{load, load_all, store};
+use crate::rows::{load, store};
 use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
 
 pub(crate) fn create(context: &mut Context<'_>, create: &CreateToken) -> Result<Outcome, ApplyError> {
     context.group(create.group)?;
-    let tokens: Vec<Token> = load_all(context.rows, Table::Tokens, &[])?;
+    let tokens: Vec<Token> = context.all()?;
     if tokens.iter().any(|token| token.group == create.group && token.name == create.name.as_str()) {
         return Err(Refusal::NameTaken.into());
     }
@@ -41,8 +41,7 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateToken) -> Result<
         expires_at: create.expires_at,
     };
     size_limit::check(context, None, None, &token)?;
-    store(context.rows, Table::Tokens, &id_key(token.id.0), &token)?;
-    context.configuration_changed();
+    context.store_change(&token)?;
     Ok(Outcome::TokenCreated(token.id))
 }
 
@@ -50,9 +49,9 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateToken) -> Result<
 /// permanently, and checked here.
 pub(crate) fn set_admin(context: &mut Context<'_>, hash: TokenHash) -> Result<Outcome, ApplyError> {
     // The admin token belongs to the first group (tenant). That group has the lowest id, and is never deleted.
-    let groups: Vec<Group> = load_all(context.rows, Table::Groups, &[])?;
+    let groups: Vec<Group> = context.all()?;
     let group = groups.first().ok_or(Refusal::NoGroup(GroupId(1)))?.id;
-    let tokens: Vec<Token> = load_all(context.rows, Table::Tokens, &[])?;
+    let tokens: Vec<Token> = context.all()?;
     let current = tokens.iter().find(|token| token.group == group && token.name == ADMIN_TOKEN_NAME);
     if current.is_some_and(|current| current.hash == hash) {
         return Ok(Outcome::Done);
@@ -104,7 +103,7 @@ pub(crate) fn record_uses(context: &mut Context<'_>, uses: &[TokenUse]) -> Resul
 /// Creates a token, or replaces the token with the same name in the same group. Names are unique only within a group.
 pub(crate) fn put(context: &mut Context<'_>, put: &PutToken) -> Result<Outcome, ApplyError> {
     context.group(put.group)?;
-    let tokens: Vec<Token> = load_all(context.rows, Table::Tokens, &[])?;
+    let tokens: Vec<Token> = context.all()?;
     let existing = tokens.into_iter().find(|token| (token.group, &token.name) == (put.group, &put.name));
     let (id, created_at) = match existing {
         Some(token) if token.hash == put.hash && token.role == put.role && token.expires_at == put.expires_at => {
@@ -125,7 +124,6 @@ pub(crate) fn put(context: &mut Context<'_>, put: &PutToken) -> Result<Outcome, 
         created_at,
         expires_at: put.expires_at,
     };
-    store(context.rows, Table::Tokens, &id_key(id.0), &token)?;
-    context.configuration_changed();
+    context.store_change(&token)?;
     Ok(Outcome::Done)
 }

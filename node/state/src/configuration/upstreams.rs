@@ -13,8 +13,6 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
 
 use super::{links, size_limit};
-use crate::rows::{load_all, store};
-use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
 
 /// Creates an upstream and attaches it to `registry` at `position`, which must be free. If this is refused, no row has
@@ -41,7 +39,7 @@ fn insert(context: &mut Context<'_>, group: GroupId, settings: &UpstreamSettings
         updated_at: context.counters.now,
     };
     size_limit::check(context, Some(group), None, &upstream)?;
-    store(context.rows, Table::Upstreams, &id_key(upstream.id.0), &upstream)?;
+    context.store(&upstream)?;
     Ok(upstream.id)
 }
 
@@ -52,7 +50,7 @@ fn check_duplicates(
     changed: Option<UpstreamId>,
     settings: &UpstreamSettings,
 ) -> Result<(), ApplyError> {
-    let upstreams: Vec<Upstream> = load_all(context.rows, Table::Upstreams, &[])?;
+    let upstreams: Vec<Upstream> = context.all()?;
     let mut others = upstreams.iter().filter(|upstream| upstream.group == group && Some(upstream.id) != changed);
     match others.find(|other| other.settings.is_duplicate_of(settings)) {
         Some(duplicate) => Err(Refusal::DuplicateUpstream(duplicate.id).into()),
@@ -132,8 +130,7 @@ pub(crate) fn update(
             links::invalidate_routes(context, registry)?;
         }
     }
-    store(context.rows, Table::Upstreams, &id_key(id.0), &upstream)?;
-    context.configuration_changed();
+    context.store_change(&upstream)?;
     Ok(Outcome::Done)
 }
 
@@ -181,8 +178,7 @@ pub(crate) fn reseal(
     credentials.password = password.clone();
     credentials.id = credential;
     upstream.updated_at = next_update_time(context, &upstream);
-    store(context.rows, Table::Upstreams, &id_key(id.0), &upstream)?;
-    context.configuration_changed();
+    context.store_change(&upstream)?;
     Ok(Outcome::Done)
 }
 
@@ -195,14 +191,14 @@ fn next_update_time(context: &Context<'_>, upstream: &Upstream) -> Timestamp {
 /// The registries that use an upstream.
 fn linked_to(context: &Context<'_>, upstream: UpstreamId) -> Result<Vec<RegistryId>, ApplyError> {
     let uses_it = |link: &Link| link.upstream == upstream;
-    Ok(links::all(context)?.into_iter().filter(uses_it).map(|link| link.registry).collect())
+    Ok(context.all::<Link>()?.into_iter().filter(uses_it).map(|link| link.registry).collect())
 }
 
 /// Invalidates all cache entries of an upstream.
 pub(super) fn invalidate_entries(context: &mut Context<'_>, id: UpstreamId) -> Result<(), ApplyError> {
     let mut upstream = context.upstream(id)?;
     upstream.epoch = Epoch::from(context.revision);
-    Ok(store(context.rows, Table::Upstreams, &id_key(id.0), &upstream)?)
+    context.store(&upstream)
 }
 
 pub(crate) fn purge(context: &mut Context<'_>, id: UpstreamId) -> Result<Outcome, ApplyError> {
@@ -216,7 +212,7 @@ pub(crate) fn delete(context: &mut Context<'_>, id: UpstreamId) -> Result<Outcom
     for registry in linked_to(context, id)? {
         links::remove(context, registry, id)?;
     }
-    context.rows.delete(Table::Upstreams, &id_key(id.0))?;
+    context.delete::<Upstream>(id.0)?;
     context.configuration_changed();
     Ok(Outcome::Done)
 }

@@ -16,6 +16,7 @@ pub(super) use single::{content_access, has_entry, is_live, location, locations,
 pub use single::{counters, usage};
 pub use statistics::statistics;
 
+use crate::resource_tables::load_resources;
 use crate::rows::{InvalidKey, Rows, RowsError, load, load_all};
 use crate::table::{self, Table, id_key};
 use roadstead_proto::cache::entry::{EntryRef, Route, TagEntry, TagKey};
@@ -32,7 +33,7 @@ use roadstead_proto::wire::Record;
 
 /// All groups, with their rules and pins.
 pub(crate) fn groups(rows: &dyn Rows) -> Result<Vec<Group>, RowsError> {
-    let mut groups: Vec<Group> = load_all(rows, Table::Groups, &[])?;
+    let mut groups: Vec<Group> = load_resources(rows)?;
     for group in &mut groups {
         let pins: Vec<Rule> = load_all(rows, Table::Pins, &table::id_key(group.id.0))?;
         if !pins.is_empty() {
@@ -44,20 +45,20 @@ pub(crate) fn groups(rows: &dyn Rows) -> Result<Vec<Group>, RowsError> {
 
 /// Reads the whole configuration. `revision` is the raft log index that `rows` reflects.
 pub fn configuration(rows: &dyn Rows, revision: Revision) -> Result<Configuration, RowsError> {
-    let mut links: Vec<Link> = load_all(rows, Table::Links, &[])?;
+    let mut links: Vec<Link> = load_resources(rows)?;
     links.sort_by_key(|link| (link.registry, link.position));
     Ok(Configuration {
         revision,
         groups: groups(rows)?,
-        registries: load_all(rows, Table::Registries, &[])?,
+        registries: load_resources(rows)?,
         prefixes: load_all(rows, Table::Prefixes, &[])?,
-        upstreams: load_all(rows, Table::Upstreams, &[])?,
+        upstreams: load_resources(rows)?,
         links,
-        tokens: load_all(rows, Table::Tokens, &[])?,
-        signing_keys: load_all(rows, Table::SigningKeys, &[])?,
-        cleanup_policies: load_all(rows, Table::CleanupPolicies, &[])?,
-        identity_providers: load_all(rows, Table::IdentityProviders, &[])?,
-        claim_rules: load_all(rows, Table::ClaimRules, &[])?,
+        tokens: load_resources(rows)?,
+        signing_keys: load_resources(rows)?,
+        cleanup_policies: load_resources(rows)?,
+        identity_providers: load_resources(rows)?,
+        claim_rules: load_resources(rows)?,
         gitlab: load(rows, Table::GitLab, table::GITLAB_KEY)?,
     })
 }
@@ -115,7 +116,7 @@ pub fn content(rows: &dyn Rows, query: &ContentQuery, revision: Revision) -> Res
 
 /// The tokens of a group, or of all groups, ordered by id.
 pub fn tokens(rows: &dyn Rows, group: Option<GroupId>) -> Result<Vec<TokenView>, RowsError> {
-    let mut tokens: Vec<Token> = load_all(rows, Table::Tokens, &[])?;
+    let mut tokens: Vec<Token> = load_resources(rows)?;
     tokens.retain(|token| group.is_none_or(|group| token.group == group));
     let view = |token: Token| {
         let last_use: Option<LastUse> = load(rows, Table::TokenUses, &id_key(token.id.0))?;

@@ -166,7 +166,7 @@ impl<'a> Sums<'a> {
             !labels.repository.is_empty() && filter.matches(labels.repository, &suffix)
         };
         self.query.registry.is_none_or(|id| id == labels.registry)
-            && self.query.upstream.is_none_or(|id| id == labels.upstream)
+            && (self.query.upstreams.is_empty() || self.query.upstreams.contains(&labels.upstream))
             && self.image.as_ref().is_none_or(is_image)
     }
 

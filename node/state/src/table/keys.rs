@@ -287,6 +287,13 @@ impl<'a> Parts<'a> {
         }
     }
 
+    /// Parses a whole key that consists of an upstream, a repository and a reference.
+    fn entry(mut self, reference: fn(&mut Self) -> Option<Reference>) -> Option<EntryRef> {
+        let entry =
+            EntryRef { upstream: UpstreamId(self.id()?), repository: self.text()?, reference: reference(&mut self)? };
+        self.finish(entry)
+    }
+
     fn finish<T>(self, value: T) -> Option<T> {
         self.0.is_empty().then_some(value)
     }
@@ -314,24 +321,15 @@ pub fn parse_indexed_key(key: &[u8]) -> Option<(EntryRef, Timestamp)> {
 }
 
 pub fn entry_of_key(key: &[u8]) -> Option<EntryRef> {
-    let mut parts = Parts(key);
-    let upstream = UpstreamId(parts.id()?);
-    let entry = EntryRef { upstream, repository: parts.text()?, reference: parts.reference()? };
-    parts.finish(entry)
+    Parts(key).entry(Parts::reference)
 }
 
 pub fn entry_of_tag_key(key: &[u8]) -> Option<EntryRef> {
-    let mut parts = Parts(key);
-    let upstream = UpstreamId(parts.id()?);
-    let entry = EntryRef { upstream, repository: parts.text()?, reference: Reference::Tag(parts.text()?) };
-    parts.finish(entry)
+    Parts(key).entry(|parts| parts.text().map(Reference::Tag))
 }
 
 pub fn entry_of_content_key(key: &[u8]) -> Option<EntryRef> {
-    let mut parts = Parts(key);
-    let upstream = UpstreamId(parts.id()?);
-    let entry = EntryRef { upstream, repository: parts.text()?, reference: Reference::Digest(parts.digest()?) };
-    parts.finish(entry)
+    Parts(key).entry(|parts| parts.digest().map(Reference::Digest))
 }
 
 /// Key of `Table::DigestOrigins`.

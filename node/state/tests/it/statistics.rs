@@ -118,7 +118,7 @@ fn traffic_is_filtered_and_divided_by_group_registry_and_upstream() {
         (StatisticsQuery { by_upstream: true, ..all() }, vec![5, 2]),
         (StatisticsQuery { group: Some(2), ..all() }, vec![4]),
         (StatisticsQuery { registry: Some(1), ..all() }, vec![3]),
-        (StatisticsQuery { upstream: Some(1), ..all() }, vec![5]),
+        (StatisticsQuery { upstreams: vec![1], ..all() }, vec![5]),
         (StatisticsQuery { group: Some(2), registry: Some(1), ..all() }, vec![]),
     ] {
         assert_eq!(world.pull_sums(&query), expected, "{query:?}");

@@ -71,14 +71,14 @@ pub struct PullLine {
     pub method: String,
     /// The requested repository; `*` if pulls from several repositories were merged into this record.
     pub image: String,
-    /// The full name of the image. Absent if its upstream is unknown, as for most failed pulls.
+    /// The full name of the image. Absent if the pull failed, and its name may mean images at several hosts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// The requested tag or digest; `*` if pulls of several were merged into this record.
     pub reference: String,
     /// The digest in the response.
     pub digest: Option<String>,
-    /// The image that the client named, if a rule has replaced it with `image`.
+    /// The full name of the image that the client named, if a rule has replaced it with `image`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requested: Option<String>,
     /// The text of the `Warning` header, by which a rule has told the client something about the image.

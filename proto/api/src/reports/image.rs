@@ -152,7 +152,7 @@ pub struct TeamPulls {
 /// The image to delete from the cache of an upstream.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct ImagePurgeFields {
-    /// The repository at the upstream, as in the field `image` of the list of cached images.
+    /// The full name of the repository, or its path at the upstream.
     #[schemars(length(max = limits::REPOSITORY_NAME_MAX), extend("examples" = ["library/alpine"]))]
     pub image: String,
     /// Deletes only this tag or digest. Default: the whole repository.

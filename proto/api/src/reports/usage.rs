@@ -55,7 +55,7 @@ pub struct AuditQuery {
     /// Filter by upstream.
     pub upstream_id: Option<u64>,
     /// Filter by image. A text with `*` is a wildcard pattern. A text with `:` must match the end of the name. Any
-    /// other text matches as a substring. A host at its start is ignored.
+    /// other text matches as a substring. An upstream's host at its start selects that host's images.
     #[schemars(length(max = limits::PATTERN_MAX))]
     pub image: Option<String>,
     /// Filter by principal, such as `token:ci` (substring match), or by a whole team, such as `team:shop`.
@@ -81,7 +81,7 @@ pub struct UsageQuery {
     /// Filter by registry.
     pub registry_id: Option<u64>,
     /// Filter by image. A text with `*` is a wildcard pattern. A text with `:` must match the end of the name. Any
-    /// other text matches as a substring. A host at its start is ignored.
+    /// other text matches as a substring. An upstream's host at its start selects that host's images.
     #[schemars(length(max = limits::PATTERN_MAX))]
     pub image: Option<String>,
     /// Filter by group.

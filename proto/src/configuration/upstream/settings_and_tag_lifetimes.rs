@@ -299,4 +299,15 @@ mod tests {
         assert!(!one.is_duplicate_of(&settings("https://docker.io/v2/library", Some(1))));
         assert!(!one.is_duplicate_of(&settings("https://docker.io/base", Some(1))));
     }
+
+    #[test]
+    fn a_name_with_a_dot_is_the_host_unless_the_address_is_a_public_registry() {
+        for (url, host) in [
+            ("https://quay.io", "quay.io"),
+            ("https://registry-1.docker.io", "docker.io"),
+            ("https://proxy.example", "team.mirror"),
+        ] {
+            assert_eq!(UpstreamSettings::new("team.mirror", url.parse().unwrap()).host(), host, "{url}");
+        }
+    }
 }

@@ -140,6 +140,8 @@ pub struct Story {
     pub registry: Option<RegistryId>,
     /// `None` for a sign-in that names no image.
     pub repository: Option<RepositoryName>,
+    /// The full name of the repository, if it has only one.
+    pub name: Option<String>,
     /// `None` for a sign-in or a list of tags.
     pub reference: Option<Reference>,
     /// `manifest`, `blob`, `tags`, `referrers` or `token`.
@@ -172,33 +174,6 @@ impl Story {
     /// searches rank the records of these requests last.
     fn is_unauthorized(&self) -> bool {
         self.account.is_empty() || (!self.has_token() && self.cause == Cause::SignIn)
-    }
-}
-
-#[cfg(any(test, feature = "test-util"))]
-impl Story {
-    /// A failed pull of `library/alpine:3` from registry 1 of group 1.
-    pub fn sample(request_id: &str, at: Timestamp) -> Self {
-        let failure = Step::failure(Cause::UpstreamUnavailable, "Upstream `hub` gives no answer.");
-        Self {
-            at,
-            request_id: request_id.to_owned(),
-            gateway: "gateway".to_owned(),
-            group: Some(GroupId(1)),
-            registry: Some(RegistryId(1)),
-            repository: "library/alpine".parse().ok(),
-            reference: "3".parse().ok().map(Reference::Tag),
-            operation: "manifest".to_owned(),
-            principal: "token:ci".to_owned(),
-            account: "token:ci".to_owned(),
-            client: IpAddr::from([10, 0, 0, 1]),
-            status: 502,
-            has_failed: true,
-            cause: Cause::UpstreamUnavailable,
-            summary: failure.text.clone(),
-            steps: vec![Step::new("Upstream `hub` is asked."), failure.with_detail("connection refused")],
-            trace_id: Some(7),
-        }
     }
 }
 

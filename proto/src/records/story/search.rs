@@ -80,8 +80,9 @@ impl FoundStories {
         self.stories.dedup_by(|one, other| (one.at, &one.request_id) == (other.at, &other.request_id));
         if query.last_failures_since.is_some() {
             let mut seen = HashSet::new();
-            self.stories
-                .retain(|story| seen.insert((story.registry, story.repository.clone(), story.reference.clone())));
+            self.stories.retain(|story| {
+                seen.insert((story.registry, story.repository.clone(), story.name.clone(), story.reference.clone()))
+            });
         }
         self.stories.truncate(query.limit.min(STORIES_FOUND_MAX));
     }

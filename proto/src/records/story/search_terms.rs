@@ -62,7 +62,7 @@ impl SearchTerms {
         let named = marked(text, "(image ").chain(in_command).filter(|name| name.parse::<Digest>().is_err());
         let in_lines = text.lines().filter(|line| !line.contains("(image ")).flat_map(images_in);
         let images = in_lines.chain(named.filter_map(|name| name.parse().ok()));
-        // The host is dropped, because the records of failed requests name their image without a host.
+        // The host is dropped, because it may be that of Roadstead.
         let images = most_exact(last(images.map(|image| ImageReference { namespace: None, ..image })));
         let terms = Self {
             has_no_error: !images.is_empty() && text.contains(NO_ERROR),

@@ -9,9 +9,8 @@ use roadstead_api::{
 };
 use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_cli_common::exit::progress;
-use roadstead_proto::configuration::secret::Secret;
 
-use super::file::{Desired, Password, Upstream};
+use super::file::Desired;
 use super::server_state::ServerState;
 use super::steps::{Action, Plan, Step};
 use crate::find::Named as _;
@@ -69,10 +68,7 @@ async fn execute_step(api: &Api, desired: &Desired, step: &Step, numbers: &mut N
             let registry = registry.id(&numbers.registries);
             // The upstream is created together with its allow and deny rules. With two requests, clients could pull
             // denied images before the rules are set.
-            let mut fields = desired.settings.clone();
-            fields.common.name = Some(desired.name.clone());
-            fields.common.connection = credentials(desired);
-            fields.common.connection.url = Some(desired.url.clone());
+            let fields = desired.all_fields();
             let created = api.call(action, v1::CREATE_UPSTREAM.id(registry).fields(&fields)).await?;
             numbers.upstreams.insert(*index, created.id());
             let link = created.registry_upstreams.first().map_or(0, |position| position.id);
@@ -82,7 +78,7 @@ async fn execute_step(api: &Api, desired: &Desired, step: &Step, numbers: &mut N
             let mut fields = UpstreamSpec::clone(fields);
             if let Some(index) = credentials_of {
                 let url = fields.common.connection.url.take();
-                fields.common.connection = ConnectionFields { url, ..credentials(&desired.upstreams[*index]) };
+                fields.common.connection = ConnectionFields { url, ..desired.upstreams[*index].credentials() };
             }
             // All fields are sent in one request, so that the upstream's new URL is never used with its old allow and
             // deny rules.
@@ -132,14 +128,4 @@ async fn delete(api: &Api, action: &str, request: Request<()>) -> Result<(), Api
         Err(error) if !error.is_not_found() => Err(error),
         _ => Ok(()),
     }
-}
-
-/// The user name and password to send in a request for this upstream. Two empty strings mean anonymous access.
-fn credentials(upstream: &Upstream) -> ConnectionFields {
-    let password = match (&upstream.username, &upstream.password) {
-        (Some(_), Password::Known(password)) => password.clone(),
-        (Some(username), _) if username.is_empty() => Secret::new(""),
-        _ => return ConnectionFields::default(),
-    };
-    ConnectionFields { url: None, username: upstream.username.clone(), password: Some(password) }
 }

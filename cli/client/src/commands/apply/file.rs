@@ -104,6 +104,26 @@ pub(super) struct Upstream {
     pub(super) settings: UpstreamSpec,
 }
 
+impl Upstream {
+    /// The user name and password to send in a request for this upstream. Two empty strings mean anonymous access.
+    pub(super) fn credentials(&self) -> ConnectionFields {
+        let password = match (&self.username, &self.password) {
+            (Some(_), Password::Known(password)) => password.clone(),
+            (Some(username), _) if username.is_empty() => Secret::new(""),
+            _ => return ConnectionFields::default(),
+        };
+        ConnectionFields { url: None, username: self.username.clone(), password: Some(password) }
+    }
+
+    /// The fields of the request that creates this upstream.
+    pub(super) fn all_fields(&self) -> UpstreamSpec {
+        let mut fields = self.settings.clone();
+        fields.common.name = Some(self.name.clone());
+        fields.common.connection = ConnectionFields { url: Some(self.url.clone()), ..self.credentials() };
+        fields
+    }
+}
+
 impl Desired {
     /// The `group` value of every registry and upstream in the file, as it is written there: an ID or a path.
     pub(super) fn groups(&self) -> impl Iterator<Item = &str> {

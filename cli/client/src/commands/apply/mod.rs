@@ -76,7 +76,10 @@ pub async fn run(
         return Ok(());
     }
     if dry_run {
-        say(answer(&plan, false, "Nothing was changed: --dry-run.\n"));
+        // The server would try the rules without the new upstreams and registries, and report false doubts.
+        let groups = if plan.adds_upstreams_or_registries() { &[][..] } else { &desired.rules };
+        let doubts = rules::doubts(api, groups, &actual).await;
+        say(answer(&plan, false, &(doubts + "Nothing was changed: --dry-run.\n")));
         return Ok(());
     }
     if plan.deletions() > 0 && !permission.yes {

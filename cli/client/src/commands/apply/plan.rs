@@ -3,7 +3,7 @@
 //! Additions come before removals, because deleting a registry also deletes its unshared upstreams. To move an upstream
 //! to another registry, the plan must therefore add it there first.
 
-use roadstead_api::{AuthMethod, FullRegistryFields, FullUpstream, RegistryFields};
+use roadstead_api::{AuthMethod, FullRegistry, FullRegistryFields, FullUpstream, RegistryFields, pulls_changed_by};
 use roadstead_cli_common::text_forms::shown;
 use roadstead_proto::text::abbreviated;
 
@@ -323,14 +323,16 @@ impl Planner<'_> {
             }
             order.push(*upstream);
             let line = format!("+ {object}: upstream {}", shown(name));
-            match upstream {
-                _ if is_late(upstream) => later.push(self.link(registry, target, *upstream, line)?),
-                Ref::New(index) if !created.contains(index) => {
+            let mut step = match upstream {
+                Ref::New(index) if !is_late(upstream) && !created.contains(index) => {
                     created.push(*index);
-                    steps.push(self.create(*index, target, line)?);
+                    self.create(*index, target, line)?
                 }
-                _ => steps.push(self.link(registry, target, *upstream, line)?),
-            }
+                _ => self.link(registry, target, *upstream, line)?,
+            };
+            step.lines
+                .extend(self.changed_pulls(current, *upstream).map(|pulls| format!("~ {object}: {}", shown(&pulls))));
+            if is_late(upstream) { later.push(step) } else { steps.push(step) }
         }
         let moves = if late.is_empty() { &mut steps } else { later };
         // Upstreams are removed after the new ones are added, so that the registry keeps its old upstreams if the
@@ -349,6 +351,15 @@ impl Planner<'_> {
             });
         }
         Ok(steps)
+    }
+
+    /// Describes the working pulls that change if an existing registry gets one more upstream.
+    fn changed_pulls(&self, registry: Option<&FullRegistry>, upstream: Ref) -> Option<String> {
+        let new = match upstream {
+            Ref::Known(id) => self.actual.upstream(id)?.naming(),
+            Ref::New(index) => self.desired.upstreams[index].all_fields().with_default_host_only().naming(),
+        };
+        pulls_changed_by(&new?, registry?, &self.actual.upstreams)
     }
 
     fn link(&self, registry: &file::Registry, target: Ref, upstream: Ref, line: String) -> Result<Step, PlanError> {

@@ -21,7 +21,7 @@ pub(super) fn step(group: &Group, actual: &ServerState, prune: bool) -> Option<S
     difference.step(Action::ChangeRules { group: group.path.clone(), change })
 }
 
-/// Warns of signs of a mistake in the rules that are new. They are tried at the end, when their upstreams exist.
+/// Warns of signs of a mistake in the rules that are new. Their upstreams and registries must exist already.
 pub(super) async fn doubts(api: &Api, groups: &[Group], before: &ServerState) -> String {
     let mut warnings = Vec::new();
     for group in groups {

@@ -115,6 +115,12 @@ impl Plan {
         self.0.iter().any(|step| matches!(step.action, Action::CreateRegistry { .. }))
     }
 
+    /// Whether the plan creates a registry, or adds an upstream to one.
+    pub(super) fn adds_upstreams_or_registries(&self) -> bool {
+        let adds = |step: &Step| matches!(step.action, Action::CreateUpstream { .. } | Action::Link { .. });
+        self.creates_registries() || self.0.iter().any(adds)
+    }
+
     /// The lines that describe all steps, in order.
     pub fn lines(&self) -> impl Iterator<Item = &str> {
         self.lines_after(0)

@@ -65,6 +65,5 @@ async fn put(call: &Call, id: Option<ClaimRuleId>, fields: &ClaimRuleSpec) -> Re
 }
 
 async fn delete(call: Call) -> Result<Reply, ApiError> {
-    call.change(Command::DeleteClaimRule(ClaimRuleId(call.id()))).await?;
-    Ok(Reply::empty())
+    call.execute(Command::DeleteClaimRule(ClaimRuleId(call.id()))).await
 }

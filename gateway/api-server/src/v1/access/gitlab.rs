@@ -48,6 +48,5 @@ async fn replace(call: AccessCall, GitLabChange { settings, if_updated_at }: Git
 }
 
 async fn delete(call: AccessCall) -> Result<Reply, ApiError> {
-    call.change(Command::DeleteGitLab).await?;
-    Ok(Reply::empty())
+    call.execute(Command::DeleteGitLab).await
 }

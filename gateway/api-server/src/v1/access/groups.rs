@@ -42,6 +42,5 @@ async fn show(call: Call) -> Result<Reply, ApiError> {
 
 async fn delete(call: Call) -> Result<Reply, ApiError> {
     let group = call.group(&call.configuration().await?)?;
-    call.change(Command::DeleteGroup(group.id)).await?;
-    Ok(Reply::empty())
+    call.execute(Command::DeleteGroup(group.id)).await
 }

@@ -52,6 +52,5 @@ async fn put(call: &Call, id: Option<IdentityProviderId>, fields: &IdentityProvi
 }
 
 async fn delete(call: Call) -> Result<Reply, ApiError> {
-    call.change(Command::DeleteIdentityProvider(IdentityProviderId(call.id()))).await?;
-    Ok(Reply::empty())
+    call.execute(Command::DeleteIdentityProvider(IdentityProviderId(call.id()))).await
 }

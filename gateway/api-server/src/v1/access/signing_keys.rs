@@ -69,6 +69,5 @@ async fn retire(call: AccessCall) -> Result<Reply, ApiError> {
     if active(&configuration).eq([id]) {
         add(&call).await?;
     }
-    call.change(Command::RetireSigningKey(id)).await?;
-    Ok(Reply::empty())
+    call.execute(Command::RetireSigningKey(id)).await
 }

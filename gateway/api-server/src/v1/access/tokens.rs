@@ -108,8 +108,7 @@ async fn store(call: &Call, command: Command, secret: &Secret) -> Result<Reply, 
 }
 
 async fn revoke(call: Call) -> Result<Reply, ApiError> {
-    call.change(Command::RevokeToken(TokenId(call.id()))).await?;
-    Ok(Reply::empty())
+    call.execute(Command::RevokeToken(TokenId(call.id()))).await
 }
 
 async fn create_for_login(call: Call) -> Result<Reply, ApiError> {

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use roadstead_api::{Deletion, Pulled, PulledQuery, Record, RecordBody, RecordKind, Story, v1};
-use roadstead_proto::configuration::registry::{GroupId, RegistryId};
+use roadstead_metadata::snapshot::RegistryView;
+use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::image_reference::{ImageReference, with_reference};
 use roadstead_proto::limits;
@@ -60,8 +61,11 @@ async fn pulled(
         // client may have got the image from another registry.
         pulled = records.iter().any(|record| {
             let RecordBody::Pull(pull) = &record.body else { return false };
-            let requested = pull.requested.as_deref().and_then(|name| name.split([':', '@']).next());
-            pull.status < 400 && repositories.iter().any(|name| requested.unwrap_or(&pull.image) == name.as_str())
+            let is_requested = |name: &RepositoryName| match &pull.requested {
+                Some(requested) => requested.parse().is_ok_and(|one: ImageReference| one.repository == *name),
+                None => pull.image == name.as_str(),
+            };
+            pull.status < 400 && repositories.iter().any(is_requested)
         });
     }
     let session = &call.services.session;
@@ -101,17 +105,19 @@ pub(super) async fn last_failure(
 /// The last deletion of an image from the cache of one of the group's upstreams, from the audit log.
 pub(super) async fn last_deletion(
     call: &DiagnosisCall,
-    group: GroupId,
+    view: &RegistryView,
     repository: &RepositoryName,
     reference: &Reference,
 ) -> Option<Deletion> {
-    let filter = AuditFilter { kind: Some(RecordKind::Change), group: Some(group.0), ..AuditFilter::default() };
+    let filter =
+        AuditFilter { kind: Some(RecordKind::Change), group: Some(view.registry.group.0), ..AuditFilter::default() };
     let read =
         tokio::time::timeout(LOOK_FOR, search(call, filter, call.now().before(limits::FAILURES_SHOWN_FOR))).await;
-    let name = Some(with_reference(repository.as_str(), &reference.to_string()));
+    let names: Vec<_> =
+        view.upstreams.iter().map(|one| with_reference(&one.full_name(repository), &reference.to_string())).collect();
     let record = read.ok()?.ok()?.into_iter().find(|record| {
         matches!(&record.body, RecordBody::Change(change)
-            if change.action == "cache_entry.delete" && change.outcome == "ok" && change.object.name == name)
+            if change.action == "cache_entry.delete" && change.outcome == "ok" && change.object.name.as_ref().is_some_and(|name| names.contains(name)))
     })?;
     Some(Deletion { by: record.principal.short(), at: record.at })
 }

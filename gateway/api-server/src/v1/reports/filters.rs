@@ -4,7 +4,7 @@ use roadstead_api::iso8601;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::day::Day;
 use roadstead_proto::image::filter::ImageFilter;
-use roadstead_proto::image_reference::without_registry;
+use roadstead_proto::image_reference::{without_command, without_registry};
 use roadstead_proto::time::Timestamp;
 
 use crate::call::ReportCall;
@@ -35,15 +35,18 @@ pub(super) fn span(
     Ok((from, to))
 }
 
-/// Parses the parameter `image`. Its host is ignored, because statistics and most failed pulls have none. The host of
-/// an upstream may include a path, as in `harbor.example/proxy`.
+/// Parses the parameter `image`. The host of an upstream may include a path, as in `harbor.example/proxy`. A host that
+/// no upstream stands for is ignored, because it may be that of Roadstead.
 pub(super) fn image(call: &ReportCall, text: Option<&str>) -> Result<Option<ImageFilter>, ApiError> {
-    let text = text.unwrap_or_default();
+    let text = without_command(text.unwrap_or_default());
     let snapshot = call.snapshot();
     let visible = snapshot.upstreams().filter(|view| call.caller.can_see(view.pulling_group()));
-    let paths = visible.filter_map(|view| text.strip_prefix(&*view.host)?.strip_prefix('/'));
-    let path = paths.min_by_key(|path| path.len()).unwrap_or(without_registry(text));
-    (!path.is_empty()).then(|| path.parse().map_err(|_| ApiError::invalid("image"))).transpose()
+    let splits =
+        visible.filter_map(|view| Some((view.host.to_string(), text.strip_prefix(&*view.host)?.strip_prefix('/')?)));
+    let (host, path) = splits.min_by_key(|(_, path)| path.len()).unzip();
+    let path = path.unwrap_or(without_registry(text));
+    let filter = (!path.is_empty()).then(|| path.parse::<ImageFilter>().map_err(|_| ApiError::invalid("image")));
+    Ok(filter.transpose()?.map(|filter| filter.at_host(host)))
 }
 
 /// Checks that the caller can see the registry and the upstream. Admins may also ask about deleted ones.

@@ -115,9 +115,11 @@ async fn entries(
 }
 
 async fn purge(call: ReportCall, ImagePurgeFields { image, reference }: ImagePurgeFields) -> Result<Reply, ApiError> {
-    let repository: RepositoryName = image.parse().map_err(|_| ApiError::invalid("image"))?;
     let reference = reference.map(|text| text.parse()).transpose().map_err(|_| ApiError::invalid("reference"))?;
-    let upstream = call.upstream_in_path().await?.id;
+    let upstream = call.upstream_in_path().await?;
+    let path = image.strip_prefix(&upstream.full_name(upstream.group, "")).unwrap_or(&image);
+    let repository: RepositoryName = path.parse().map_err(|_| ApiError::invalid("image"))?;
+    let upstream = upstream.id;
     if let Some(reference) = reference {
         let entries = u64::from(call.purge_entry(EntryRef { upstream, repository, reference }).await?);
         return Reply::json(&PurgedImage { entries, is_complete: true });

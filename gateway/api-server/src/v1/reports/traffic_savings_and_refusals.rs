@@ -130,7 +130,7 @@ async fn select(
     Ok(StatisticsQuery {
         group: group.map(|group| group.0),
         registry: filter.registry_id,
-        upstream: filter.upstream_id,
+        upstreams: Vec::from_iter(filter.upstream_id),
         by_group: true,
         by_registry: true,
         by_upstream: true,

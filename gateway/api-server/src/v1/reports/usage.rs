@@ -56,11 +56,19 @@ async fn usage(call: ReportCall, query: UsageQuery) -> Result<Reply, ApiError> {
     }
     let keeps = |field| query.group_by.is_none_or(|group_by| group_by == field);
     let by_day = keeps(UsageGrouping::Day);
+    let snapshot = call.snapshot();
+    let image = image(&call, query.image.as_deref())?;
+    let host = image.as_ref().and_then(|filter| filter.host.as_deref());
     let statistics_query = StatisticsQuery {
         resolution: if by_day { Resolution::Day } else { Resolution::Total }.into(),
         group: group.map(|group| group.0),
         registry: query.registry_id,
-        image: image(&call, query.image.as_deref())?.map(|filter| filter.as_str().to_owned()),
+        upstreams: snapshot
+            .upstreams()
+            .filter(|view| Some(&*view.host) == host)
+            .map(|view| view.upstream.id.0)
+            .collect(),
+        image: image.as_ref().map(|filter| filter.as_str().to_owned()),
         by_registry: keeps(UsageGrouping::Image),
         by_upstream: keeps(UsageGrouping::Image),
         by_image: keeps(UsageGrouping::Image),
@@ -73,7 +81,6 @@ async fn usage(call: ReportCall, query: UsageQuery) -> Result<Reply, ApiError> {
     call.services.statistics.flush().await;
     let StatisticsPage { rows, has_next, is_cut } =
         call.services.statistics.read(call.caller.group, &statistics_query).await?;
-    let snapshot = call.snapshot();
     let full_name = |row: &Usage| {
         let view = snapshot.registries.get(&RegistryId(row.registry_id?))?.upstream(UpstreamId(row.upstream_id?))?;
         Some(format!("{}/{}", view.host, row.image.as_ref()?))

@@ -105,8 +105,7 @@ fn check_prefix(call: &SettingsCall, prefix: Option<&Prefix>) -> Result<(), ApiE
 async fn release_prefix(call: SettingsCall) -> Result<Reply, ApiError> {
     let mut claims = call.configuration().await?.prefixes.into_iter();
     let claim = claims.find(|claim| call.id == claim.prefix.as_str()).ok_or(ApiError::NotFound)?;
-    call.change(Command::ReleasePrefix(claim.prefix)).await?;
-    Ok(Reply::empty())
+    call.execute(Command::ReleasePrefix(claim.prefix)).await
 }
 
 /// Replaces the registry's list of upstreams in one command, so that no pull sees a partly changed list.

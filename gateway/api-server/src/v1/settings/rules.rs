@@ -96,8 +96,8 @@ fn changed(mut rules: Vec<domain::Rule>, change: &RuleChange, now: Timestamp) ->
     let mut position = usize::MAX;
     for text in &change.remove {
         let normal = text.parse::<domain::Rule>().map(|rule| rule.to_string());
-        let normal = normal.map_err(|error| ApiError::field("remove", format_args!("has a text that {error}")))?;
-        let absent = || ApiError::field("remove", format_args!("names a rule that the group does not have: {normal}"));
+        let normal = normal.map_err(|error| ApiError::field("base", format_args!("the rule to remove {error}")))?;
+        let absent = || ApiError::field("base", format_args!("the group has no rule `{normal}`"));
         position = rules.iter().position(|rule| [text, &normal].contains(&&rule.to_string())).ok_or_else(absent)?;
         rules.remove(position);
     }
@@ -109,7 +109,7 @@ fn changed(mut rules: Vec<domain::Rule>, change: &RuleChange, now: Timestamp) ->
     }
     for mut rule in parse("add", &change.add)?.to_vec() {
         if rule.has_ended(now) {
-            return Err(ApiError::field("add", "has a rule whose end (until) has passed"));
+            return Err(ApiError::field("until", "must be in the future"));
         }
         if rule.effect == Effect::Release && rule.until.or(rule.from).is_none() {
             let longest = rules.iter().filter_map(|other| other.delay).max().unwrap_or_default();

@@ -27,7 +27,7 @@ impl ApiClient<'_> {
     }
 
     /// Waits until a story fits the text, and returns it.
-    async fn story(self, text: &str) -> Value {
+    pub(crate) async fn story(self, text: &str) -> Value {
         eventually("the story has arrived", async || self.why(text).await["stories"] != json!([])).await;
         self.why(text).await["stories"][0].clone()
     }
@@ -190,7 +190,8 @@ async fn the_status_line_of_a_server_error_leads_to_its_story() {
     let printed = format!("received unexpected HTTP status: 502 {}", std::str::from_utf8(phrase.as_bytes()).unwrap());
     office.world.get(&manifest("newer", "1")).await;
     let why = office.reader().why(&printed).await;
-    assert_eq!((&why["stories"][0]["repository"], &why["is_certain"]), (&"a".into(), &true.into()));
+    let name = format!("{}/a", office.world.upstream().url().trim_start_matches("http://"));
+    assert_eq!((&why["stories"][0]["repository"], &why["is_certain"]), (&name.into(), &true.into()));
     assert_eq!(office.maintainer().why("502 Bad Gateway").await["is_certain"], false);
 }
 

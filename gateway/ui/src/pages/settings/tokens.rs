@@ -2,11 +2,9 @@
 //! to the form that creates it.
 
 use askama::Template;
-use axum::Extension;
 use axum::extract::Path;
 use http::header::SET_COOKIE;
 use roadstead_api::{GroupName, GroupQuery, NewToken, Token, TokenSpec, v1};
-use roadstead_gateway::Backend;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
 use roadstead_proto::image::name::RepositoryName;
@@ -182,7 +180,7 @@ pub async fn revoke(visit: Visit, Path(id): Path<u64>) -> Result {
     visit.ask_and_call(question, v1::REVOKE_TOKEN.id(id), TOKENS.path, &notice).await
 }
 
-pub async fn replace_admin(visit: Visit, Extension(backend): Extension<Backend>) -> Result {
+pub async fn replace_admin(visit: Visit) -> Result {
     visit.check_admin()?;
     let question = Question::new(
         "Replace the admin token?",
@@ -200,8 +198,7 @@ pub async fn replace_admin(visit: Visit, Extension(backend): Extension<Backend>)
     let mut page = value_page(&visit, Headline::new("The admin token is replaced. Copy it now.", detail), &new.token)?;
     let caller = &visit.caller;
     if caller.token_id.is_some() && caller.name == new.common.name && caller.group_id == new.common.group_id {
-        page.headers_mut()
-            .append(SET_COOKIE, session_cookie(&backend, &visit, Some(new.common.id), &Secret::new(new.token))?);
+        page.headers_mut().append(SET_COOKIE, session_cookie(&visit, Some(new.common.id), &Secret::new(new.token))?);
     }
     Ok(page)
 }

@@ -113,7 +113,7 @@ async fn explain(
         ..explained
     };
     if may_see && body.upstreams.iter().all(|upstream| !upstream.cached && !upstream.evicted) {
-        body.deletion = last_deletion(&call, registry.group, &repository, &reference).await;
+        body.deletion = last_deletion(&call, view, &repository, &reference).await;
     }
     let failing = call.services.failures.sources();
     for explained in &mut body.upstreams {

@@ -9,17 +9,15 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
 
 use super::size_limit;
-use crate::rows::{load, store};
 use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
 
 fn policy(context: &Context<'_>, group: GroupId) -> Result<CleanupPolicy, ApplyError> {
-    Ok(load(context.rows, Table::CleanupPolicies, &id_key(group.0))?.ok_or(Refusal::NoCleanupPolicy(group))?)
+    Ok(context.find(group.0)?.ok_or(Refusal::NoCleanupPolicy(group))?)
 }
 
 fn store_policy(context: &mut Context<'_>, policy: &CleanupPolicy) -> Result<Outcome, ApplyError> {
-    store(context.rows, Table::CleanupPolicies, &id_key(policy.group.0), policy)?;
-    context.configuration_changed();
+    context.store_change(policy)?;
     Ok(Outcome::Done)
 }
 
@@ -74,7 +72,7 @@ pub(crate) fn update(context: &mut Context<'_>, update: &UpdateCleanupPolicy) ->
 
 pub(crate) fn delete(context: &mut Context<'_>, group: GroupId) -> Result<Outcome, ApplyError> {
     policy(context, group)?;
-    context.rows.delete(Table::CleanupPolicies, &id_key(group.0))?;
+    context.delete::<CleanupPolicy>(group.0)?;
     context.configuration_changed();
     Ok(Outcome::Done)
 }
@@ -111,7 +109,7 @@ pub(crate) fn count_evicted(context: &mut Context<'_>, group: GroupId, evicted: 
         run.deleted_bytes += evicted.bytes;
         // Gateways are not notified of the new totals, because each of them would reload the whole configuration after
         // every batch of evictions.
-        store(context.rows, Table::CleanupPolicies, &id_key(group.0), &policy)?;
+        context.store(&policy)?;
     }
     Ok(())
 }

@@ -13,7 +13,6 @@ use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
 
 use super::{entry_index, last_used, remove_entries};
-use crate::configuration::links;
 use crate::rows::InvalidKey;
 use crate::table::{self, Table};
 use crate::{ApplyError, Context, read};
@@ -38,7 +37,7 @@ pub(crate) fn drop_unused(
     let oldest = table::indexed_since(upstream.id, upstream.epoch, unused_since);
     let after = after.unwrap_or_default().max(oldest.as_slice());
     let rows = context.rows.scan(Table::Indexed, &prefix, Some(after), limits::REMOVAL_STEP)?;
-    let links = links::all(context)?;
+    let links = context.all()?;
     let mut last_removed = None;
     let mut next = None;
     let mut examined = 0;

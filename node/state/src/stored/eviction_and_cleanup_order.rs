@@ -26,7 +26,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
 
-use crate::rows::{InvalidKey, load, load_all, store};
+use crate::rows::{InvalidKey, load, store};
 use crate::table::{self, QueueKind, Table};
 use crate::{ApplyError, Context};
 
@@ -217,7 +217,7 @@ impl EvictionOrder {
         now: Timestamp,
         step: usize,
     ) -> Result<Self, ApplyError> {
-        let policies: Vec<CleanupPolicy> = load_all(context.rows, Table::CleanupPolicies, &[])?;
+        let policies: Vec<CleanupPolicy> = context.all()?;
         let limits = policies.iter().filter_map(|policy| Some((policy.group, policy.unused_since(now)?))).collect();
         let mut all = Vec::new();
         for (owner, _) in all_usage(context, region)? {
