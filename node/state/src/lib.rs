@@ -14,6 +14,7 @@ pub mod conformance;
 pub(crate) mod eviction_and_protection;
 mod gateway_sessions_and_leases;
 #[cfg(any(test, feature = "test-util"))]
+#[path = "testing/memory.rs"]
 pub mod memory;
 pub mod query;
 pub mod read;

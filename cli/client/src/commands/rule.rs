@@ -156,7 +156,7 @@ impl<'a> Group<'a> {
             (Ok(number), _) => rules.nth(number.wrapping_sub(1)),
             (_, Ok(rule)) => {
                 let full = self.try_rule(rule, 1).await?.0.to_string();
-                rules.find(|rule| rule.to_string() == full)
+                rules.find(|rule| [&*full, text].contains(&&*rule.to_string()))
             }
             _ => None,
         };

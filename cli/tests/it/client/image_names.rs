@@ -31,7 +31,7 @@ async fn all_commands_accept_all_names_of_an_image() {
         let run = |command: &str| console.does(&[&["image", command], name].concat());
         assert!(run("warm").contains(image.digest()), "{name:?}");
         let search = ["cache", "list", "--search", &name.join(" ")];
-        console.until(|| console.does(&search).contains("local     library/nginx:1.27")).await;
+        console.until(|| console.does(&search).contains("local     docker.io/library/nginx:1.27")).await;
         assert!(run("explain").contains(image.digest()), "{name:?}");
         run("delete");
         assert!(run("explain").contains("was deleted from the cache.\nBy admin (token)"), "{name:?}");

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures::future::join_all;
 use roadstead_access::authentication::Principal;
 use roadstead_access::authorization::{self, ImageRequest, NoCandidate};
 use roadstead_api::DeniedImage;
@@ -18,6 +19,10 @@ use roadstead_upstream::requests::{list_requests, manifest_requests};
 use crate::adoption::work_limit::WorkLimit;
 use crate::call::ReportCall;
 use crate::error::ApiError;
+
+/// A replacement is looked up for this many of the images that were pulled most.
+const TRIED_MAX: usize = 10;
+const HAS_PREFIX: &str = "has the prefix of a registry; leave it out, and narrow the rule with `in REGISTRY`";
 
 /// Checks a rule against the registries in which it would hold.
 pub(crate) struct RuleCheck<'a> {
@@ -51,8 +56,7 @@ impl RuleCheck<'_> {
         if self.registries.iter().any(|registry| registry.hosts.contains_key(pattern)) {
             return Ok(format!("{pattern}/**"));
         }
-        let with_prefix = pattern.split_once('/').filter(|(first, _)| self.snapshot.prefixes.contains_key(*first));
-        let pattern = with_prefix.map_or(pattern, |(_, rest)| rest);
+        let pattern = self.without_prefix(field, pattern)?;
         let host = split_host(pattern);
         let example = pattern.replace('*', "a").parse::<ImageReference>().ok();
         let is_any_host = pattern.starts_with("**") || host.is_some_and(|(host, _)| host.contains('*'));
@@ -60,7 +64,10 @@ impl RuleCheck<'_> {
         let mut names = BTreeSet::new();
         let mut work = WorkLimit::default();
         for registry in &self.registries {
-            let (_, request) = authorization::request_for(self.snapshot, registry, example.clone());
+            let (selected, request) = authorization::request_for(self.snapshot, registry, example.clone());
+            if selected.is_some() && pattern.contains('*') {
+                return Err(ApiError::field(field, HAS_PREFIX));
+            }
             // The path is what remains of the pattern without Roadstead's address, a prefix and a host.
             let is_completed = request.repository.as_str().starts_with("library/") && !pattern.contains("library/");
             let segments = request.repository.as_str().split('/').count() - usize::from(is_completed);
@@ -85,9 +92,24 @@ impl RuleCheck<'_> {
         }
     }
 
+    /// Removes the prefix of one of the rule's registries from a pasted name, unless an upstream owns the name. A pattern
+    /// is refused, because `ci/**` would become a rule for all images in all registries.
+    fn without_prefix<'a>(&self, field: &'static str, pattern: &'a str) -> Result<&'a str, ApiError> {
+        let Some((first, rest)) = pattern.split_once('/') else { return Ok(pattern) };
+        let id = self.snapshot.prefixes.get(first);
+        let example = pattern.replace('*', "a").parse();
+        let is_owner = |view: &Arc<UpstreamView>| example.as_ref().is_ok_and(|name| view.policy.owns(name));
+        let is_owned = self.registries.iter().flat_map(|one| &one.upstreams).any(is_owner);
+        match self.registries.iter().find(|one| Some(&one.registry.id) == id).filter(|_| !is_owned) {
+            Some(_) if rest.contains('*') => Err(ApiError::field(field, HAS_PREFIX)),
+            Some(_) => Ok(rest),
+            None => Ok(pattern),
+        }
+    }
+
     /// Questions a host without an upstream, and a replacement or a pinned digest that cannot be pulled. A replacement
-    /// with a wildcard is tried for `pulled`, an image that the rule would have applied to.
-    pub(crate) async fn doubts(&self, rule: &Rule, pulled: Option<&DeniedImage>) -> Vec<String> {
+    /// is tried for the first images of `pulled`, those that the rule would have applied to.
+    pub(crate) async fn doubts(&self, rule: &Rule, pulled: &[DeniedImage]) -> Vec<String> {
         let serves = |registry: &RegistryView, name: &ImagePattern| {
             registry.upstreams.iter().any(|view| name.may_be_at(&view.host))
         };
@@ -112,13 +134,23 @@ impl RuleCheck<'_> {
                  the rule to another registry."
             )];
         }
-        let tag = rule.instead.as_ref().and_then(|instead| split_tag(instead.as_str()).1);
-        let tag = tag.or(rule.tag.as_ref().map(|tag| tag.as_str())).and_then(|tag| tag.parse::<Tag>().ok());
-        let of_pulled = pulled.filter(|_| target.contains('*')).and_then(|pulled| rule.replacement_of(&pulled.image));
-        let target = of_pulled.as_deref().unwrap_or(target);
-        let reason = self.why_missing(affected[0], target, tag.clone().map(Reference::Tag)).await;
-        let tag = tag.map(|tag| format!(":{tag}")).unwrap_or_default();
-        Vec::from_iter(reason.map(|reason| format!("The replacement {target}{tag} {reason}.")))
+        let new_tag = rule.instead.as_ref().and_then(|instead| split_tag(instead.as_str()).1);
+        let of_pulled =
+            |one: &DeniedImage| Some((rule.replacement_of(&one.image)?, new_tag.or(one.tag.as_deref())?.parse().ok()));
+        let mut seen = BTreeSet::new();
+        let mut targets: Vec<(String, Option<Tag>)> =
+            pulled.iter().filter_map(of_pulled).filter(|one| seen.insert(one.clone())).take(TRIED_MAX).collect();
+        if targets.is_empty() {
+            let tag = new_tag.or(rule.tag.as_ref().map(|tag| tag.as_str()));
+            targets.push((target.to_owned(), tag.and_then(|tag| tag.parse().ok())));
+        }
+        let registry = affected[0];
+        let doubts = targets.into_iter().map(|(target, tag)| async move {
+            let reason = self.why_missing(registry, &target, tag.clone().map(Reference::Tag)).await?;
+            let tag = tag.as_ref().map(|tag| format!(":{tag}")).unwrap_or_default();
+            Some(format!("The replacement {target}{tag} {reason}."))
+        });
+        join_all(doubts).await.into_iter().flatten().collect()
     }
 
     /// Asks the upstreams for a manifest of an image, or for its list of tags. `None` if it exists or has a wildcard.

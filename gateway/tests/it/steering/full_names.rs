@@ -100,3 +100,19 @@ async fn an_image_is_purged_and_audited_by_its_full_name() {
     eventually("the deletion is recorded", async || deleted().await.is_some()).await;
     assert_eq!(deleted().await.unwrap()["object"]["name"], "docker.io/library/python:3.9");
 }
+
+#[tokio::test]
+async fn why_and_the_audit_log_keep_to_the_host_that_is_asked_about() {
+    let office = with_python().await;
+    for host in ["docker.io", "dhi.io"] {
+        let missing = office.request_as(SHOP, &format!("all/{host}/team/store/manifests/2")).await;
+        office.admin().story(missing.header("x-request-id")).await;
+    }
+    for (host, name) in [("docker.io", "docker.io/team/store"), ("dhi.io", "dhi.io/team/store")] {
+        let why = office.admin().get(&format!("/api/v1/why?text=cache.example.com/all/{name}:2")).await.body;
+        assert_eq!(Vec::from_iter(why["stories"].as_array().unwrap().iter().map(|one| &one["repository"])), [name]);
+        assert_eq!(office.explained(&format!("{name}:2")).await["last_failure"]["repository"], name);
+        let records = office.audited(&format!("kind=pull&image={host}"), "status").await;
+        assert_eq!(Vec::from_iter(records.iter().map(|one| &one["name"])), [name]);
+    }
+}

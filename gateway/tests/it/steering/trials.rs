@@ -21,7 +21,7 @@ async fn a_short_name_is_completed_if_it_can_mean_only_one_image() {
     office.admin().patch("/api/v1/upstreams/2", json!({ "host_only": true })).await;
     for (short, full) in [
         ("deny python", "deny docker.io/library/python"),
-        ("deny all/team/*", "deny docker.io/team/*"),
+        ("deny all/team/app", "deny docker.io/team/app"),
         ("deny cache.example.com/all/dhi.io/node", "deny dhi.io/node"),
         ("deny dhi.io", "deny dhi.io/**"),
         ("warn docker.io/python:3.*", "warn docker.io/library/python:3.*"),
@@ -54,9 +54,14 @@ async fn a_missing_pinned_digest_and_a_wildcard_that_replaces_a_pulled_image_by_
     office.pull_as(SHOP, "all/dhi.io/python:3.13").await;
     eventually("the pull is counted", async || {
         let trial = office.try_rule("replace dhi.io/** with dhi.io/typo/**").await;
-        trial.body["doubts"] == json!(["The replacement dhi.io/typo/python does not exist."])
+        trial.body["doubts"] == json!(["The replacement dhi.io/typo/python:3.13 does not exist."])
     })
     .await;
+    let without_the_tag = office.try_rule("replace dhi.io/python with docker.io/library/python").await;
+    assert_eq!(
+        without_the_tag.body["doubts"],
+        json!(["The replacement docker.io/library/python:3.13 does not exist."])
+    );
 }
 
 #[tokio::test]
@@ -74,5 +79,14 @@ async fn a_public_registry_joins_the_search_only_by_choice_or_through_the_api_of
         }
         let id = office.admin().post(path, fields).await.id();
         assert_eq!(office.admin().get(&format!("/api/v1/upstreams/{id}")).await.body["host_only"], expected, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_pattern_with_a_prefix_is_refused_and_does_not_become_a_rule_for_everything() {
+    let office = with_python().await;
+    for text in ["allow all/**", "allow cache.example.com/all/**"] {
+        let advice = "has the prefix of a registry; leave it out, and narrow the rule with `in REGISTRY`";
+        office.try_rule(text).await.refused("image", advice);
     }
 }

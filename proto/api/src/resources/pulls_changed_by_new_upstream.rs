@@ -1,6 +1,8 @@
 //! Decides whether adding an upstream to a registry changes what working pulls get. Commands and forms say so first, and
 //! ask for a confirmation.
 
+use std::net::IpAddr;
+
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 
 use super::registry::FullRegistry;
@@ -9,18 +11,33 @@ use super::upstream::FullUpstream;
 /// Describes the pulls that change if `new` becomes the last upstream of `registry`. `None` if it is asked only for
 /// names that fail today. `all` includes the upstreams of the registry.
 pub fn pulls_changed_by(new: &UpstreamSettings, registry: &FullRegistry, all: &[FullUpstream]) -> Option<String> {
-    let linked = all.iter().filter(|one| registry.link_to(one.common.id).is_some()).filter_map(FullUpstream::naming);
-    let (hubs, mut others): (Vec<_>, Vec<_>) = linked.partition(UpstreamSettings::is_docker_hub);
-    let with_port =
-        others.iter().map(UpstreamSettings::host).find(|host| host.starts_with(&format!("{}:", new.host())));
+    let linked: Vec<_> = all.iter().filter(|one| registry.link_to(one.common.id).is_some()).collect();
+    let (hubs, mut others): (Vec<_>, Vec<_>) =
+        linked.iter().filter_map(|one| one.naming()).partition(UpstreamSettings::is_docker_hub);
+    let host = new.host();
+    // A name has no port, so it reaches an upstream with one only while that is the only upstream of the host. Clients
+    // rarely name an IP address.
+    let without_port = host.split(':').next().unwrap_or_default();
+    let with_port = others.iter().map(UpstreamSettings::host);
+    let with_port = with_port
+        .filter(|other| *other != host && without_port.parse::<IpAddr>().is_err())
+        .find(|other| other.starts_with(&format!("{without_port}:")));
+    // For a name with a host, a group's own upstreams are asked before shared ones.
+    let mut shared = linked.iter().filter(|one| one.common.group_id != registry.common.group_id);
+    let overtaken = shared.find(|one| one.naming().is_some_and(|one| one.host() == host));
     others.retain(|other| !other.needs_host() && other.owns.patterns().is_empty());
     let has_official_images = registry.official_images && hubs.iter().any(|hub| !hub.needs_host());
     let owned: Vec<_> = new.owns.patterns().iter().map(|pattern| pattern.as_str()).collect();
     let name = &new.name;
     if !owned.is_empty() && (!hubs.is_empty() || !others.is_empty()) {
         Some(format!("the names {} would come only from `{name}`", owned.join(", ")))
-    } else if let Some(host) = with_port {
-        Some(format!("names that begin with {} would come from `{name}`, and no longer from {host}", new.host()))
+    } else if let Some(other) = with_port {
+        Some(format!("names that begin with {without_port} would no longer come from {other}"))
+    } else if let Some(shared) = overtaken {
+        Some(format!(
+            "images of {host} would be looked up at `{name}` before the shared upstream `{}`",
+            shared.common.name
+        ))
     } else if new.is_docker_hub() {
         (hubs.is_empty() && !others.is_empty()).then(|| {
             format!("Docker mirrors would get their images only from `{name}`, and no longer from `{}`", others[0].name)
@@ -41,11 +58,17 @@ mod tests {
     use super::*;
     use crate::{RegistryUpstream, Upstream};
 
-    /// Parses `HOST`, `HOST host-only` or `HOST owns`.
+    /// Parses `HOST`, `HOST host-only`, `HOST owns` or `HOST shared`.
     fn upstream(id: u64, text: &str) -> FullUpstream {
         let (host, option) = text.split_once(' ').unwrap_or((text, ""));
         FullUpstream {
-            common: Upstream { id, name: host.to_owned(), url: format!("https://{host}"), ..Upstream::default() },
+            common: Upstream {
+                id,
+                group_id: (option == "shared").into(),
+                name: host.to_owned(),
+                url: format!("https://{host}"),
+                ..Upstream::default()
+            },
             host_only: option == "host-only",
             owns: Vec::from_iter((option == "owns").then(|| "team/**".to_owned())),
             ..FullUpstream::default()
@@ -62,7 +85,9 @@ mod tests {
             (&["b.example"], true, "a.example", None),
             (&["docker.io"], false, "a.example owns", Some("the names team/** would come only from `a.example`")),
             (&["b.example host-only"], false, "a.example owns", None),
-            (&["a.example:5050"], false, "a.example host-only", Some("no longer from a.example:5050")),
+            (&["a.example:5050"], false, "a.example host-only", Some("no longer come from a.example:5050")),
+            (&["a.example:5050"], false, "a.example:5000 host-only", Some("no longer come from a.example:5050")),
+            (&["docker.io shared"], true, "docker.io", Some("before the shared upstream `docker.io`")),
             (&[], false, "quay.io", Some("where strangers may register them")),
             (&["docker.io"], true, "quay.io host-only", None),
             (&["a.example"], false, "docker.io", Some("and no longer from `a.example`")),

@@ -75,6 +75,9 @@ impl FoundStories {
             let ids: HashSet<String> = with_token.map(|story| story.request_id.clone()).collect();
             self.stories.retain(|story| story.has_token() || !ids.contains(&story.request_id));
         }
+        if self.stories.iter().any(|story| terms.has_host_of(story)) {
+            self.stories.retain(|story| story.name.is_none() || terms.has_host_of(story));
+        }
         self.stories.sort_by_key(|story| query.order(story));
         // A request's record can be found twice: in the metadata store, and in the gateway that has just sent it there.
         self.stories.dedup_by(|one, other| (one.at, &one.request_id) == (other.at, &other.request_id));

@@ -27,6 +27,8 @@ const DOCKER_HUB_PHRASES: [&str; 2] = ["registry-1.docker.io", "docker.com/incre
 pub struct SearchTerms {
     request_ids: Vec<String>,
     images: Vec<ImageReference>,
+    /// The image with its host, if the text is only a name or a pull command.
+    full_name: Option<String>,
     digests: Vec<Digest>,
     symptoms: Vec<Symptom>,
     /// Whether the images were taken from a log in which no pull error was recognised.
@@ -62,13 +64,17 @@ impl SearchTerms {
         let named = marked(text, "(image ").chain(in_command).filter(|name| name.parse::<Digest>().is_err());
         let in_lines = text.lines().filter(|line| !line.contains("(image ")).flat_map(images_in);
         let images = in_lines.chain(named.filter_map(|name| name.parse().ok()));
-        // The host is dropped, because it may be that of Roadstead.
+        // Hosts are dropped, because they may be that of Roadstead. Only that of a single image is kept as a preference.
         let images = most_exact(last(images.map(|image| ImageReference { namespace: None, ..image })));
+        let of_command =
+            in_command.and_then(|name| name.parse::<ImageReference>().ok()).filter(|one| one.namespace.is_some());
+        let full_name = marked(text, "(name ").next().map(str::to_owned).or(of_command.map(|image| image.name()));
         let terms = Self {
             has_no_error: !images.is_empty() && text.contains(NO_ERROR),
             is_from_docker_hub: false,
             request_ids: last(request_ids.map(str::to_owned)),
             images,
+            full_name,
             digests: last(digests.filter_map(|digest| digest.parse().ok())),
             symptoms: symptoms_in(text),
         };
@@ -163,6 +169,13 @@ impl SearchTerms {
     /// so one could otherwise take over the searches for that image.
     pub fn singles_out(&self, story: &Story) -> bool {
         self.names(story) && !self.may_be_image(&story.request_id)
+    }
+
+    /// Whether the recorded request was for the image at the very host that the search terms name, perhaps after
+    /// the address of Roadstead and a prefix.
+    pub(super) fn has_host_of(&self, story: &Story) -> bool {
+        let before = self.full_name.as_ref().zip(story.name.as_ref()).and_then(|(text, name)| text.strip_suffix(name));
+        before.is_some_and(|before| before.is_empty() || before.ends_with('/'))
     }
 
     fn may_be_image(&self, request_id: &str) -> bool {
@@ -272,6 +285,9 @@ impl fmt::Display for SearchTerms {
         }
         for image in &self.images {
             write!(f, "(image {image}) ")?;
+        }
+        if let Some(name) = &self.full_name {
+            write!(f, "(name {name}) ")?;
         }
         for digest in &self.digests {
             write!(f, "(digest {digest}) ")?;

@@ -39,7 +39,7 @@ const TEXTS: [(&str, &str); 22] = [
         "(image ~/a:1) 429 too many requests",
     ),
     ("write /var/lib/docker/tmp/GetImageBlob1: no space left on device", "no space left on device"),
-    ("podman pull --creds me:hunter2 quay.io/a/b:1", "(image a/b:1)"),
+    ("podman pull --creds me:hunter2 quay.io/a/b:1", "(image a/b:1) (name quay.io/a/b)"),
     ("curl -u team/robot:hunter2 https://example.com\nwarning: src/main.rs:10\npostgres: connection refused", ""),
     ("$ docker pull a/b:1\nError response from daemon: 504 Gateway Time-out", "(image a/b:1) 504 gateway timeout"),
     (r#"Get "https://c:8080/v2/": x509: certificate signed by unknown authority"#, "/v2/: connection refused"),

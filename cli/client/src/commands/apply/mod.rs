@@ -77,8 +77,11 @@ pub async fn run(
     }
     if dry_run {
         // The server would try the rules without the new upstreams and registries, and report false doubts.
-        let groups = if plan.adds_upstreams_or_registries() { &[][..] } else { &desired.rules };
-        let doubts = rules::doubts(api, groups, &actual).await;
+        let doubts = if plan.adds_upstreams_or_registries() && !desired.rules.is_empty() {
+            "The rules are checked once the new upstreams and registries exist.\n".to_owned()
+        } else {
+            rules::doubts(api, &desired.rules, &actual).await
+        };
         say(answer(&plan, false, &(doubts + "Nothing was changed: --dry-run.\n")));
         return Ok(());
     }

@@ -30,7 +30,9 @@ pub(super) async fn doubts(api: &Api, groups: &[Group], before: &ServerState) ->
             let query = RuleTrialQuery { rule: rule.to_string(), days: None };
             let trial =
                 api.call("check the rule", v1::TRY_GROUP_RULE.id(group.path.as_str().into()).fields(&query)).await;
-            let doubts = trial.iter().flat_map(|trial| &trial.doubts);
+            let Ok(trial) = trial else { continue };
+            let completed = (trial.rule != query.rule).then(|| format!("It matches no pull; write `{}`.", trial.rule));
+            let doubts = completed.iter().chain(&trial.doubts);
             warnings.extend(doubts.map(|doubt| format!("Warning about `{}`: {}\n", shown(&query.rule), shown(doubt))));
         }
     }

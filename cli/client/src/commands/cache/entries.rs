@@ -38,6 +38,7 @@ pub struct ListFlags {
 /// A cache entry with the name of its upstream.
 struct ListedEntry {
     upstream: String,
+    host: String,
     entry: CacheEntry,
 }
 
@@ -45,7 +46,7 @@ const COLUMNS: [Column<ListedEntry>; 6] = [
     ("UPSTREAM", |listed| cell(&listed.upstream)),
     ("NAME", |listed| {
         let (repository, _, reference) = parts(&listed.entry);
-        short_image(repository, reference)
+        short_image(&format!("{}/{repository}", listed.host), reference)
     }),
     ("KIND", |listed| cell(parts(&listed.entry).1.trim_end_matches('s'))),
     ("SIZE", |listed| match listed.entry.size {
@@ -56,6 +57,10 @@ const COLUMNS: [Column<ListedEntry>; 6] = [
     ("DOWNLOADS", |listed| cell(listed.entry.downloads_count)),
     ("PULLED", |listed| time_or(listed.entry.downloaded_at.as_ref(), UNKNOWN)),
 ];
+
+fn host(upstream: &FullUpstream) -> String {
+    upstream.naming().map(|naming| naming.host()).unwrap_or_default()
+}
 
 /// Splits the path of an entry into the repository, `manifests` or `blobs`, and the tag or digest.
 fn parts(entry: &CacheEntry) -> (&str, &str, &str) {
@@ -73,6 +78,11 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result {
         }
         None => api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await?.into_value(),
     };
+    let is_named =
+        |one: &FullUpstream| search.as_ref().is_some_and(|text| text.starts_with(&format!("{}/", host(one))));
+    if upstreams.iter().any(is_named) {
+        upstreams.retain(is_named);
+    }
     let image_names = ImageNames::load(api).await?;
     let prefixed =
         search.as_deref().and_then(|search| image_names.parse(search)).filter(|image| image.registry.is_some());
@@ -101,7 +111,11 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result {
                     break;
                 }
             }
-            all.extend(entries.into_iter().map(|entry| ListedEntry { upstream: names.upstream(one.id()), entry }));
+            all.extend(entries.into_iter().map(|entry| ListedEntry {
+                upstream: names.upstream(one.id()),
+                host: host(one),
+                entry,
+            }));
             all.sort_by(|one, other| other.entry.created_at.as_str().cmp(one.entry.created_at.as_str()));
             all.truncate(most);
         }
@@ -122,8 +136,8 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result {
         text += &format!("\nThe list has the {which} {limit} entries; --limit shows more.\n");
     }
     let reserved_tags = CacheEntryQuery { reserved: Some(true), ..query };
-    if !reserved && let Some(ListedEntry { upstream, entry }) = find(&reserved_tags, 1).await?.first() {
-        let tag = cell(entry.relative_path.replace("/manifests/", ":"));
+    if !reserved && let Some(ListedEntry { upstream, host, entry }) = find(&reserved_tags, 1).await?.first() {
+        let tag = cell(format!("{host}/{}", entry.relative_path.replace("/manifests/", ":")));
         text += &format!(
             "\nTags that `{}` delivered before are reserved for it, such as {tag}; --reserved lists them.\n",
             cell(upstream)

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use roadstead_api::{Deletion, Pulled, PulledQuery, Record, RecordBody, RecordKind, Story, v1};
+use roadstead_api::{Deletion, Explanation, Pulled, PulledQuery, Record, RecordBody, RecordKind, Story, v1};
 use roadstead_metadata::snapshot::RegistryView;
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::image::name::{Reference, RepositoryName};
@@ -80,6 +80,7 @@ pub(super) async fn last_failure(
     registry: RegistryId,
     repository: &RepositoryName,
     references: &[Reference],
+    explained: &Explanation,
 ) -> Option<Story> {
     let now = call.now();
     let reference = references.iter().find(|reference| reference.tag().is_some()).cloned();
@@ -96,6 +97,7 @@ pub(super) async fn last_failure(
         let is_of_image = story.reference.as_ref().is_some_and(|reference| references.contains(reference));
         story.has_failed
             && is_of_image
+            && (explained.by_rules.replaces.is_some() || story.name.as_ref().is_none_or(|name| *name == explained.name))
             && story.repository.as_ref() == Some(repository)
             && now.since(story.at) <= limits::FAILURES_SHOWN_FOR
     })?;

@@ -112,7 +112,7 @@ async fn try_group_rule(call: ReportCall, query: RuleTrialQuery) -> Result<Reply
     let rule = check.complete(rule).await?;
     let report = RuleTrialReport::of_group(&configuration, &group, &rule, call.now());
     let mut trial = run_trial(&call, &query, Some(group.id), report).await?;
-    trial.doubts.extend(check.doubts(&rule, trial.refused.first()).await);
+    trial.doubts.extend(check.doubts(&rule, &trial.refused).await);
     Reply::json(&trial)
 }
 

@@ -41,9 +41,11 @@ pub(super) fn image(call: &ReportCall, text: Option<&str>) -> Result<Option<Imag
     let text = without_command(text.unwrap_or_default());
     let snapshot = call.snapshot();
     let visible = snapshot.upstreams().filter(|view| call.caller.can_see(view.pulling_group()));
-    let splits =
-        visible.filter_map(|view| Some((view.host.to_string(), text.strip_prefix(&*view.host)?.strip_prefix('/')?)));
-    let (host, path) = splits.min_by_key(|(_, path)| path.len()).unzip();
+    let splits = visible.filter_map(|view| {
+        let rest = text.strip_prefix(&*view.host)?;
+        Some((view.host.to_string(), if ["", "/"].contains(&rest) { "**" } else { rest.strip_prefix('/')? }))
+    });
+    let (host, path) = splits.max_by_key(|(host, _)| host.len()).unzip();
     let path = path.unwrap_or(without_registry(text));
     let filter = (!path.is_empty()).then(|| path.parse::<ImageFilter>().map_err(|_| ApiError::invalid("image")));
     Ok(filter.transpose()?.map(|filter| filter.at_host(host)))

@@ -104,7 +104,8 @@ async fn explain(
     let (repository, explained, digests) = explain_name(&call, &snapshot, view, named, account.as_deref()).await?;
     let may_see = call.caller.has_role(Role::Maintainer, registry.group);
     let references: Vec<_> = digests.into_iter().map(Reference::Digest).chain([reference.clone()]).collect();
-    let last_failure = if may_see { last_failure(&call, registry.id, &repository, &references).await } else { None };
+    let last_failure =
+        if may_see { last_failure(&call, registry.id, &repository, &references, &explained).await } else { None };
     let mut body = Explanation {
         image,
         needs_token: !authorization::is_open(&registry, call.common.anonymous_pull.is_possible()),
