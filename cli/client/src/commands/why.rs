@@ -73,7 +73,7 @@ pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result
 }
 
 fn image(story: &Story) -> String {
-    let Some(repository) = &story.repository else { return UNKNOWN.to_owned() };
+    let Some(repository) = story.name.as_ref().or(story.repository.as_ref()) else { return UNKNOWN.to_owned() };
     story.reference.as_ref().map_or_else(|| cell(repository), |reference| short_image(repository, reference))
 }
 

@@ -31,7 +31,7 @@ struct RequestLabels<'a> {
     upstream: Option<UpstreamId>,
     repository: &'a RepositoryName,
     tag: Option<&'a Tag>,
-    /// The kind of the principal, and the name of its account.
+    /// The two parts of an account such as `token:ci` or `job:shop/checkout`.
     account: (&'a str, &'a str),
     rule: Option<&'a str>,
 }

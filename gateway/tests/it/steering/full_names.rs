@@ -11,7 +11,7 @@ use crate::support::world::{Answer, eventually};
 async fn recorded_names(office: &ManagementWorld, failed: &Answer) -> [Value; 2] {
     let story = office.admin().story(failed.header("x-request-id")).await;
     let records = office.audited("kind=pull&image=team/store", "status").await;
-    [story["repository"].clone(), records[0]["name"].clone()]
+    [story["name"].clone(), records[0]["name"].clone()]
 }
 
 /// Both hosts have `team/store:1`, and a client has pulled it from each.
@@ -56,7 +56,7 @@ async fn a_name_that_was_searched_at_two_hosts_has_no_full_name() {
     let office = with_python().await;
     let missing = office.request_as(SHOP, "all/team/store/manifests/2").await;
     assert_eq!(missing.status, 404);
-    assert_eq!(recorded_names(&office, &missing).await, [json!("team/store"), Value::Null]);
+    assert_eq!(recorded_names(&office, &missing).await, [Value::Null, Value::Null]);
 }
 
 #[tokio::test]
@@ -64,8 +64,8 @@ async fn why_shows_no_host_without_a_token() {
     let office = with_python().await;
     let missing = office.world.get_url(&format!("{}/v2/team/store/manifests/2", office.world.base())).await;
     let request = missing.header("x-request-id");
-    assert_eq!(office.admin().story(request).await["repository"], "docker.io/team/store");
-    assert_eq!(office.client(None).story(request).await["repository"], "team/store");
+    assert_eq!(office.admin().story(request).await["name"], "docker.io/team/store");
+    assert_eq!(office.client(None).story(request).await["name"], Value::Null);
 }
 
 #[tokio::test]
@@ -110,8 +110,8 @@ async fn why_and_the_audit_log_keep_to_the_host_that_is_asked_about() {
     }
     for (host, name) in [("docker.io", "docker.io/team/store"), ("dhi.io", "dhi.io/team/store")] {
         let why = office.admin().get(&format!("/api/v1/why?text=cache.example.com/all/{name}:2")).await.body;
-        assert_eq!(Vec::from_iter(why["stories"].as_array().unwrap().iter().map(|one| &one["repository"])), [name]);
-        assert_eq!(office.explained(&format!("{name}:2")).await["last_failure"]["repository"], name);
+        assert_eq!(Vec::from_iter(why["stories"].as_array().unwrap().iter().map(|one| &one["name"])), [name]);
+        assert_eq!(office.explained(&format!("{name}:2")).await["last_failure"]["name"], name);
         let records = office.audited(&format!("kind=pull&image={host}"), "status").await;
         assert_eq!(Vec::from_iter(records.iter().map(|one| &one["name"])), [name]);
     }

@@ -225,7 +225,7 @@ fn words(cause: Cause, upstream: &str) -> (String, Option<&'static str>) {
 }
 
 fn image(story: &Story) -> Option<ImageName> {
-    let repository = story.repository.as_ref()?;
+    let repository = story.name.as_ref().or(story.repository.as_ref())?;
     // The reference is shown only for a manifest request, because the digest of a layer does not identify an image.
     let name = match story.reference.as_ref().filter(|_| story.operation == "manifest") {
         Some(reference) => with_reference(repository, reference),

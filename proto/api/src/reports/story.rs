@@ -66,9 +66,10 @@ pub struct Story {
     pub gateway: String,
     /// The virtual registry; null if the request names none.
     pub registry_id: Option<u64>,
-    /// The full name of the repository. It has no host if it may mean images at several hosts, or if the caller has no
-    /// token. Null for a sign-in that names none.
+    /// The repository; null for a sign-in that names none.
     pub repository: Option<String>,
+    /// Its full name. Null if it may mean images at several hosts, or if the caller has no token.
+    pub name: Option<String>,
     /// The tag or digest; null for a sign-in or a list of tags.
     pub reference: Option<String>,
     /// `manifest`, `blob`, `tags`, `referrers` or `token`.

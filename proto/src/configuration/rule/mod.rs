@@ -25,18 +25,18 @@
 //! A `replace` rule never applies to a request by digest.
 
 mod definition;
-mod digest_for_tag;
 mod group_rules;
 mod matching_rules;
 mod patterns;
+mod pins_and_cooldowns;
 mod precedence;
 mod text;
 mod upstream_policy;
 
 pub use definition::{Effect, Note, NoteError, Rule, RuleFields, RulesError};
-pub use digest_for_tag::{Choice, Held};
 pub use group_rules::{GroupRule, GroupRules, Notice, at_hub};
 pub use matching_rules::{ClientRules, ImageRules};
 pub use patterns::{ImagePattern, OwnedImages, OwnedImagesError, TagPattern, TeamPattern};
+pub use pins_and_cooldowns::{Choice, Held};
 pub use text::{RuleTextError, duration_text, time_text};
 pub use upstream_policy::{RuleVerdict, Rules, UpstreamPolicy};

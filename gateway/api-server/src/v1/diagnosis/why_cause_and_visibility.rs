@@ -212,8 +212,9 @@ pub(super) fn shown(mut story: story::Story, caller: Option<&AuthenticatedPrinci
         request_id: story.request_id,
         gateway: story.gateway,
         registry_id: story.registry.map(|id| id.0),
+        repository: story.repository.map(|name| name.to_string()),
         // The host of an upstream may be an internal address.
-        repository: story.name.filter(|_| caller.is_some()).or(story.repository.map(|name| name.to_string())),
+        name: story.name.filter(|_| caller.is_some()),
         reference: story.reference.map(|reference| reference.to_string()),
         operation: story.operation,
         principal: Some(story.principal).filter(|name| sees_names && !name.is_empty()),

@@ -191,7 +191,7 @@ async fn the_status_line_of_a_server_error_leads_to_its_story() {
     office.world.get(&manifest("newer", "1")).await;
     let why = office.reader().why(&printed).await;
     let name = format!("{}/a", office.world.upstream().url().trim_start_matches("http://"));
-    assert_eq!((&why["stories"][0]["repository"], &why["is_certain"]), (&name.into(), &true.into()));
+    assert_eq!((&why["stories"][0]["name"], &why["is_certain"]), (&name.into(), &true.into()));
     assert_eq!(office.maintainer().why("502 Bad Gateway").await["is_certain"], false);
 }
 

@@ -180,5 +180,5 @@ impl ImageRules {
 }
 
 #[cfg(test)]
-#[path = "digest_for_tag_tests.rs"]
+#[path = "pins_and_cooldowns_tests.rs"]
 mod tests;
