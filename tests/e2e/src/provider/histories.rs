@@ -99,6 +99,10 @@ impl Code {
             if stored["username"].is_string() {
                 written["password_wo"] = json!("a\nkey".repeat(3000));
             }
+            // The provider has no default for a public registry.
+            if stored["stands_for"] == "quay.io" {
+                written["host_only"] = stored["host_only"].clone();
+            }
             // Otherwise the provider refuses to delete an upstream that owns names while a registry uses it.
             written["lifecycle"] = json!({ "create_before_destroy": stored["owns"] != json!([]) });
             put(&mut self.upstreams, &mut self.expected, name, random.random_bool(0.8).then_some((written, stored)));
