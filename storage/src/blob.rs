@@ -16,9 +16,9 @@ use roadstead_proto::time::Timestamp;
 use crate::error::{BodyError, Operation, Rejection, Result, StorageError};
 use crate::local_files::temp_file::TempFile;
 
-/// Most bytes in one item of a [`BlobStream`]. A consumer that is blocked on its socket holds one item, so memory use
-/// is this value times the number of connections.
-pub const ITEM_MAX_BYTES: usize = 256 * 1024;
+/// Most bytes in one item of a [`BlobStream`]. A consumer that is blocked on its socket holds one item. Only reads from
+/// a verified file are this large, and only while memory is plentiful; other items are one block at most.
+pub const ITEM_MAX_BYTES: usize = 1024 * 1024;
 
 /// Verified bytes in order. The stream ends after an error.
 pub type BlobStream = BoxStream<'static, Result<Bytes>>;

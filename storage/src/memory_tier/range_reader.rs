@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::admission::{ChunkState, ExpiringChunk, choose_holder};
 use super::chunks_loaded_at_once::Window;
 use super::loader::{LoadedObject, Loader};
+use crate::blob::ITEM_MAX_BYTES;
 use crate::checksums::BLOCK_BYTES;
 use crate::error::{Operation, Result, StorageError, TaskAborted};
 use crate::local_files::verified_files::OpenFile;
@@ -26,10 +27,6 @@ use crate::read_ahead::{ReadAhead, speed};
 /// enough that a thousand stalled readers use little memory, and large enough that a block is not read and verified too
 /// often.
 pub(super) const PIECE_BYTES: usize = 32 * 1024;
-
-/// The size of one read from a verified file while memory is plentiful. It becomes one write to the client's socket,
-/// and TCP takes a tenth less processor time than with writes of one block.
-const LARGE_READ_BYTES: u64 = 1024 * 1024;
 
 /// A read of one range of an object.
 #[derive(Debug)]
@@ -143,7 +140,8 @@ impl RangeReader {
             Some(open) => open,
             None => files.open(self.blob.key, self.blob.size, self.at).await?,
         };
-        let step = if unsent_blocks.is_half_free() { LARGE_READ_BYTES } else { BLOCK_BYTES };
+        // A large read becomes one write to the client's socket, for which TCP takes a tenth less processor time.
+        let step = if unsent_blocks.is_half_free() { ITEM_MAX_BYTES as u64 } else { BLOCK_BYTES };
         let wanted = (step - self.at % step).min(self.end - self.at);
         let item = match unsent_blocks.try_take(wanted) {
             Some(share) => {

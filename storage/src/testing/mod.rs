@@ -10,3 +10,6 @@ pub mod gate;
 pub mod sample;
 pub mod signing;
 pub mod suite;
+
+/// Bytes in a block, the unit in which a large object is verified.
+pub const BLOCK: usize = crate::checksums::BLOCK_BYTES as usize;

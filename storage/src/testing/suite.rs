@@ -18,6 +18,7 @@ use roadstead_proto::image::digest::{Algorithm, Digest, Verifier};
 use roadstead_proto::limits::CHUNK_BYTES;
 use roadstead_proto::time::Timestamp;
 
+use super::BLOCK;
 use super::gate::Gate;
 use super::sample::{Sample, collect};
 use crate::blob::{BlobStore, ITEM_MAX_BYTES, ListedObject, ListingScope, PutBody, PutPart};
@@ -90,14 +91,14 @@ const SIZES: [usize; 12] = [
     0,
     1,
     4095,
-    ITEM_MAX_BYTES - 1,
-    ITEM_MAX_BYTES,
-    ITEM_MAX_BYTES + 1,
+    BLOCK - 1,
+    BLOCK,
+    BLOCK + 1,
     (1 << 20) + 1,
     CHUNK - 1,
     CHUNK,
     CHUNK + 1,
-    2 * CHUNK + ITEM_MAX_BYTES + 3,
+    2 * CHUNK + BLOCK + 3,
     3 * CHUNK,
 ];
 
@@ -147,10 +148,10 @@ pub async fn both_digest_algorithms_are_supported(factory: Factory) {
 /// Reads return exactly the requested range, wherever its ends are.
 pub async fn ranges_are_exact(factory: Factory) {
     let subject = factory().await;
-    for size in [1000, CHUNK - 5, CHUNK + ITEM_MAX_BYTES + 777] {
+    for size in [1000, CHUNK - 5, CHUNK + BLOCK + 777] {
         let sample = Sample::new(size, size as u64);
         sample.put(&*subject.store).await;
-        let borders = [1, 500, ITEM_MAX_BYTES, 3 * ITEM_MAX_BYTES, CHUNK - ITEM_MAX_BYTES, CHUNK, size];
+        let borders = [1, 500, BLOCK, 3 * BLOCK, CHUNK - BLOCK, CHUNK, size];
         for border in borders.into_iter().filter(|border| *border <= size) {
             let before = border.saturating_sub(300);
             let after = (border + 300).min(size);

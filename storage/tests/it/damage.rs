@@ -9,10 +9,11 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::local::LocalFileSystem;
 use roadstead_proto::cache::entry::ObjectKey;
-use roadstead_storage::blob::{BlobStore, ITEM_MAX_BYTES, PutBody};
+use roadstead_storage::blob::{BlobStore, PutBody};
 use roadstead_storage::config::Config;
 use roadstead_storage::error::{Damage, StorageError, StorageErrorKind};
 use roadstead_storage::object::ObjectTier;
+use roadstead_storage::testing::BLOCK;
 use roadstead_storage::testing::faulty::{FaultKind, Op, When};
 use roadstead_storage::testing::sample::{Sample, checksum_keys, collect};
 use roadstead_storage::{ChecksumKeys, open};
@@ -75,9 +76,7 @@ async fn put(dir: &Path, len: usize, seed: u64) -> Sample {
 #[tokio::test]
 async fn a_flipped_bit_anywhere_is_detected() {
     let dir = TempDir::new().unwrap();
-    for (len, offsets) in
-        [(SMALL, vec![0, SMALL / 2, SMALL - 1]), (LARGE, vec![0, ITEM_MAX_BYTES, LARGE / 2, LARGE - 1])]
-    {
+    for (len, offsets) in [(SMALL, vec![0, SMALL / 2, SMALL - 1]), (LARGE, vec![0, BLOCK, LARGE / 2, LARGE - 1])] {
         for (seed, offset) in offsets.into_iter().enumerate() {
             let sample = put(dir.path(), len, seed as u64).await;
             flip(&file(dir.path(), &sample.key), offset);
@@ -94,12 +93,12 @@ async fn a_flipped_bit_anywhere_is_detected() {
 async fn the_undamaged_blocks_of_a_large_object_are_still_readable() {
     let dir = TempDir::new().unwrap();
     let sample = put(dir.path(), LARGE, 1).await;
-    flip(&file(dir.path(), &sample.key), ITEM_MAX_BYTES);
+    flip(&file(dir.path(), &sample.key), BLOCK);
     let tier = tier_at(dir.path()).await;
-    let block = ITEM_MAX_BYTES as u64;
+    let block = BLOCK as u64;
     let get = |range| tier.get(&sample.key, sample.size(), range);
-    assert!(collect(get(0..block).await.unwrap()).await.unwrap() == sample.bytes[..ITEM_MAX_BYTES]);
-    assert!(collect(get(2 * block..sample.size()).await.unwrap()).await.unwrap() == sample.bytes[2 * ITEM_MAX_BYTES..]);
+    assert!(collect(get(0..block).await.unwrap()).await.unwrap() == sample.bytes[..BLOCK]);
+    assert!(collect(get(2 * block..sample.size()).await.unwrap()).await.unwrap() == sample.bytes[2 * BLOCK..]);
     let error = get(2 * block - 1..2 * block).await.err().unwrap();
     assert!(matches!(error, StorageError::Corrupt { source: Damage::Block { at }, .. } if at == block), "{error:?}");
 }
@@ -127,7 +126,7 @@ async fn a_wrong_length_is_detected() {
     let dir = TempDir::new().unwrap();
     for (seed, len) in [SMALL, LARGE].into_iter().enumerate() {
         let sample = put(dir.path(), len, seed as u64).await;
-        for wrong in [0, 1, ITEM_MAX_BYTES as u64, sample.size() - 1, sample.size() + 1, 2 * sample.size()] {
+        for wrong in [0, 1, BLOCK as u64, sample.size() - 1, sample.size() + 1, 2 * sample.size()] {
             resize(&file(dir.path(), &sample.key), wrong);
             for store in stores(dir.path()).await {
                 let error = damage(&*store, &sample).await;
@@ -149,7 +148,7 @@ async fn a_file_that_shrinks_during_a_read_is_detected() {
     let sample = put(dir.path(), LARGE, 1).await;
     let tier = tier_at(dir.path()).await;
     let mut stream = tier.get(&sample.key, sample.size(), 0..sample.size()).await.unwrap();
-    assert!(stream.try_next().await.unwrap().unwrap() == sample.bytes[..ITEM_MAX_BYTES]);
+    assert!(stream.try_next().await.unwrap().unwrap() == sample.bytes[..BLOCK]);
     resize(&file(dir.path(), &sample.key), 2 * MIB + 100);
     let error = stream.try_collect::<Vec<Bytes>>().await.unwrap_err();
     assert!(matches!(error, StorageError::Corrupt { source: Damage::Size { .. }, .. }), "{error:?}");

@@ -6,8 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use object_store::memory::InMemory;
-use roadstead_storage::blob::{BlobStore as _, BlobStream, ITEM_MAX_BYTES};
+use roadstead_storage::blob::{BlobStore as _, BlobStream};
 use roadstead_storage::memory_tier::TieredStore;
+use roadstead_storage::testing::BLOCK;
 use roadstead_storage::testing::sample::{Sample, collect};
 use tempfile::TempDir;
 
@@ -52,7 +53,7 @@ async fn stalled_readers(store: &TieredStore, sample: &Sample, count: u64) -> Ve
 fn retained(readers: &[StalledReader]) -> (u64, u64) {
     let (blocks, copies): (Vec<u64>, _) =
         readers.iter().map(|reader| reader.item.len() as u64).partition(|len| *len > 32 * 1024);
-    (blocks.len() as u64 * ITEM_MAX_BYTES as u64, copies.iter().sum())
+    (blocks.len() as u64 * BLOCK as u64, copies.iter().sum())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

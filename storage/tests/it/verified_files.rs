@@ -13,7 +13,7 @@ use object_store::memory::InMemory;
 use opentelemetry::metrics::MeterProvider as _;
 use opentelemetry_sdk::metrics::SdkMeterProvider;
 use prometheus::Registry;
-use roadstead_storage::blob::BlobStore;
+use roadstead_storage::blob::{BlobStore, ITEM_MAX_BYTES};
 use roadstead_storage::config::{Config, DiskConfig};
 use roadstead_storage::open::Opened;
 use roadstead_storage::testing::sample::{Sample, checksum_keys};
@@ -149,6 +149,7 @@ async fn a_reader_that_keeps_its_bytes_gets_ever_smaller_reads() {
     let kept: Vec<_> = body.try_collect().await.unwrap();
     let kibibytes: Vec<_> = kept.iter().map(|bytes| bytes.len() / 1024).take(8).collect();
     assert_eq!(kibibytes, [1024, 1024, 1024, 256, 256, 256, 256, 32]);
+    assert!(kept.iter().all(|bytes| bytes.len() <= ITEM_MAX_BYTES));
     assert!(kept.concat() == sample.bytes);
 }
 
