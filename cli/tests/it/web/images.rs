@@ -72,4 +72,8 @@ async fn a_search_with_one_hit_leads_to_it() {
     ] {
         assert_eq!(admin.open(&format!("/ui/search?q={text}")).await.location, expected, "{text}");
     }
+    // A link that repeated a whole log would be too long to follow, and would hold memory until it is read.
+    let log = "Downloading%20".repeat(1500) + "manifest%20unknown";
+    let link = admin.open(&format!("/ui/search?q={log}")).await.location;
+    assert!(link.len() < 3000 && link.ends_with("manifest%20unknown"), "a link of {} bytes", link.len());
 }

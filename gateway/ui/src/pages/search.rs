@@ -76,7 +76,8 @@ struct SearchPage<'a> {
 /// Runs a search. The search dialog sends its text by POST, because a pasted log may contain a secret, and proxies log
 /// URLs.
 async fn show(visit: Visit) -> Result {
-    let text = if visit.form.has("q") { visit.form.text("q") } else { visit.query.text("q") };
+    let pasted = if visit.form.has("q") { visit.form.text("q") } else { visit.query.text("q") };
+    let text = why::end_of(pasted);
     let hits = search(&visit, text).await;
     if visit.is_partial() {
         // The search dialog inserts this response into the current page, where a full error page would not fit. So a
@@ -87,7 +88,7 @@ async fn show(visit: Visit) -> Result {
     }
     let hits = hits?;
     match &hits.found[..] {
-        [only] if visit.form.has("q") && only.link.starts_with("/ui/why?") => why::explain(&visit, text).await,
+        [only] if visit.form.has("q") && only.link.starts_with("/ui/why?") => why::explain(&visit, pasted).await,
         [only] => Ok(Redirect::to(&only.link).into_response()),
         _ => visit.page("Find", &SearchPage { text, hits }),
     }

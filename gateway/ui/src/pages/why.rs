@@ -18,8 +18,7 @@ use crate::format::{self, LocalClock};
 use crate::pages::upstream_health::HALF_HOUR_MS;
 use crate::visit::Visit;
 
-/// Most characters of a pasted error text that are filled back into the form. The end of the text is kept, because
-/// clients print the cause after their progress output.
+/// Most characters of a pasted text that a page repeats.
 const TEXT_CHARACTERS_MAX: usize = 2000;
 const CHART_HALF_HOURS: u64 = 24;
 /// The time axis has one label for this many half hours, because the chart has room for only three labels.
@@ -54,10 +53,14 @@ async fn by_text(visit: Visit) -> Result {
     explain(&visit, &text).await
 }
 
+/// The part of a pasted text that a page repeats. It is the end, because clients print the cause after their progress.
+pub fn end_of(text: &str) -> &str {
+    text.char_indices().nth_back(TEXT_CHARACTERS_MAX - 1).map_or(text, |(start, _)| &text[start..])
+}
+
 pub async fn explain(visit: &Visit, text: &str) -> Result {
     let terms = Some(SearchTerms::of(text)).filter(|terms| !terms.is_empty()).map(|terms| terms.to_string());
-    let text: String = text.chars().skip(text.chars().count().saturating_sub(TEXT_CHARACTERS_MAX)).collect();
-    let query = Fields::of("text", &text).with("cause", visit.query.text("cause"));
+    let query = Fields::of("text", end_of(text)).with("cause", visit.query.text("cause"));
     let fields = json!({ "text": terms.clone().or_else(|| query.optional("text")), "cause": query.optional("cause") });
     let (why, form) = match visit.api.call(v1::WHY.unchecked_fields(fields)).await {
         Ok(why) => (Some(why), Form::new(query.clone())),
