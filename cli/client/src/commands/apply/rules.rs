@@ -1,7 +1,7 @@
 //! Plans the change of a group's rules. Pins and releases that were made by hand stay, unless `--prune` is set.
 
 use roadstead_api::{Rule, RuleChange, RuleTrialQuery, RulesSpec, v1};
-use roadstead_cli_common::api::Api;
+use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::text_forms::shown;
 
 use super::diff::ObjectDiff;
@@ -30,10 +30,13 @@ pub(super) async fn doubts(api: &Api, groups: &[Group], before: &ServerState) ->
             let query = RuleTrialQuery { rule: rule.to_string(), days: None };
             let trial =
                 api.call("check the rule", v1::TRY_GROUP_RULE.id(group.path.as_str().into()).fields(&query)).await;
-            let Ok(trial) = trial else { continue };
-            let completed = (trial.rule != query.rule).then(|| format!("It matches no pull; write `{}`.", trial.rule));
-            let doubts = completed.iter().chain(&trial.doubts);
-            warnings.extend(doubts.map(|doubt| format!("Warning about `{}`: {}\n", shown(&query.rule), shown(doubt))));
+            let doubts = match trial.map(Received::into_value) {
+                Ok(trial) if trial.rule == query.rule => trial.doubts,
+                Ok(trial) => [vec![format!("It matches no pull; write `{}`.", trial.rule)], trial.doubts].concat(),
+                Err(error) => vec![format!("It was not checked: {error}")],
+            };
+            let warning = |doubt: &String| format!("Warning about `{}`: {}\n", shown(&query.rule), shown(doubt));
+            warnings.extend(doubts.iter().map(warning));
         }
     }
     warnings.concat()
