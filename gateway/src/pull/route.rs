@@ -204,6 +204,9 @@ pub fn parse(method: &Method, path: &str, query: Option<&str>) -> Result<PullReq
 /// The path of a mirror may have a host with a port, as in `ci/registry.example:5050/app`. No repository name can, so
 /// this removes the port, and returns the host with its port separately.
 fn without_port(name: &str) -> (Cow<'_, str>, Option<Namespace>) {
+    if !name.contains(':') {
+        return (name.into(), None);
+    }
     let is_host = |segment: &&str| segment.contains(':') && !name.ends_with(segment);
     match name.split('/').take(2).find(is_host).map(|segment| (segment, segment.parse::<Namespace>())) {
         Some((segment, Ok(host))) => (name.replacen(segment, host.without_port(), 1).into(), Some(host)),

@@ -51,6 +51,11 @@ impl RepositoryName {
         !self.0.contains('/')
     }
 
+    /// The name without its first segment. `None` if it has only one.
+    pub fn without_first_segment(&self) -> Option<Self> {
+        self.0.split_once('/').map(|(_, rest)| Self(rest.into()))
+    }
+
     /// `library/<name>`: the name as an official image of Docker Hub. `None` if the name has more than one segment.
     pub fn official(&self) -> Option<Self> {
         self.has_one_segment().then(|| format!("library/{self}").parse().ok())?

@@ -43,7 +43,7 @@ pub fn split_prefix(
             return None;
         }
     }
-    Some(RepositoryAddress { registry: Some(id), repository: rest.parse().ok()? })
+    Some(RepositoryAddress { registry: Some(id), repository: name.without_first_segment()? })
 }
 
 /// Splits `quay.io/team/app` into host and path. As in Docker, the first segment is a host if it contains a dot. A name

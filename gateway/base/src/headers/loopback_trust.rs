@@ -11,12 +11,13 @@ use http::{HeaderMap, HeaderName};
 use super::client_address::{FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO};
 
 /// Headers that proxies add to requests.
-const FORWARDING: [HeaderName; 6] =
+static FORWARDING: [HeaderName; 6] =
     [FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO, FORWARDED, VIA, HeaderName::from_static("x-real-ip")];
 
 /// Whether a request has headers that proxies add.
 fn is_forwarded(headers: &HeaderMap) -> bool {
-    FORWARDING.iter().any(|name| headers.contains_key(name))
+    // A request has few headers, so comparing their names is faster than hashing these.
+    headers.keys().any(|name| FORWARDING.contains(name))
 }
 
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
@@ -24,7 +25,7 @@ const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 /// Whether a browser sent the request on behalf of a web page. `Sec-Fetch-Site: none` means that the user started the
 /// request, for example by typing the address.
 fn is_from_web_page(headers: &HeaderMap) -> bool {
-    headers.contains_key(ORIGIN) || headers.get(SEC_FETCH_SITE).is_some_and(|site| site != "none")
+    headers.iter().any(|(name, value)| name == ORIGIN || (name == SEC_FETCH_SITE && value != "none"))
 }
 
 /// Whether a request that reached a loopback address was sent by a program on this machine, and neither by a proxy nor
