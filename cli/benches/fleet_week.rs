@@ -18,6 +18,7 @@ use roadstead_node::{Components, Config, Node};
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::day::Day;
+use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::metadata::MetaStore;
 use roadstead_proto::metadata::command::{Command, CreateRegistry};
@@ -42,6 +43,10 @@ const QUESTIONS: &[(&str, &str)] = &[
     ("who used a pull limit", "/api/v1/traffic/pull_limit?upstream_id={upstream}"),
     ("pulls refused by each rule", "/api/v1/traffic/refusals?from={from}"),
     ("who pulls an image", "/api/v1/usage?from={from}&image=library/image-0:1.0&group_by=principal"),
+    ("who has got a digest", "/api/v1/pullers?image={digest}"),
+    ("who has got an image, of one team", "/api/v1/pullers?image=library/image-0&group_id={group}"),
+    ("who has got the most popular image", "/api/v1/pullers?image=library/image-0"),
+    ("what one team has pulled", "/api/v1/pullers?group_id={group}"),
     ("adoption by week and team", "/api/v1/adoption"),
     ("what a rule would have refused", "/api/v1/upstreams/{upstream}/rules/trial?rule=deny+library/image-0"),
     ("why, by request id", "/api/v1/why?text=0000000000000007"),
@@ -170,6 +175,11 @@ fn draw_pull(bytes: u64, random: &mut StdRng) -> Counts {
     }
 }
 
+/// The digest of the index, or of the platform, that a tag has on a day. Each image is rebuilt once a week.
+fn digest(image: &StatisticsRow, day: Day, part: &str) -> String {
+    Digest::sha256(format!("{} {} {} {part}", image.repository, image.tag, day.0 / 7).as_bytes()).to_string()
+}
+
 /// The commands for one day. Pulls are spread evenly, which fills the most half hours.
 fn commands(day: Day, dependencies: &[Dependency], random: &mut StdRng) -> Vec<Command> {
     let mut sums = HashMap::<StatisticsRow, Counts>::new();
@@ -182,6 +192,12 @@ fn commands(day: Day, dependencies: &[Dependency], random: &mut StdRng) -> Vec<C
         let served =
             Counts { pulls, hits, served_bytes, tag_lookups: pulls, last_pulled_at: start, ..Counts::default() };
         add(StatisticsRow { start: day.start().0, ..image.clone() }, served);
+        // Docker checks the tag, and then gets the index and the platform by their digests.
+        for (part, tag) in [("index", image.tag.as_str()), ("index", ""), ("platform", "")] {
+            let (series, digest) = (Series::Digests.into(), digest(image, day, part));
+            let times = Counts { first_pulled_at: start, last_pulled_at: start, ..Counts::default() };
+            add(StatisticsRow { series, digest, tag: tag.to_owned(), ..image.clone() }, Counts { pulls, ..times });
+        }
         let StatisticsRow { registry, upstream, .. } = *image;
         let row =
             |series: Series| StatisticsRow { start, series: series.into(), registry, upstream, ..Default::default() };
@@ -265,7 +281,10 @@ async fn ask(directory: &Path, team: &Team, first: Day, rounds: u32) -> Result<(
     println!("\n{:<40} {:>10} {:>10} {:>10}", "question", "median ms", "max ms", "bytes");
     for (question, path) in QUESTIONS {
         let path = path.replace("{from}", &first.to_string()).replace("{group}", &team.group.to_string());
+        let image =
+            StatisticsRow { repository: "library/image-0".to_owned(), tag: "1.0".to_owned(), ..Default::default() };
         let path = path
+            .replace("{digest}", &digest(&image, first, "index"))
             .replace("{registry}", &team.registry.to_string())
             .replace("{upstream}", &team.upstreams[0].to_string());
         let mut times = Vec::new();
@@ -279,7 +298,7 @@ async fn ask(directory: &Path, team: &Team, first: Day, rounds: u32) -> Result<(
             let body = response.text().await?;
             times.push(began.elapsed());
             bytes = body.len();
-            is_cut |= body.contains(r#""is_complete":false"#);
+            is_cut |= body.contains(r#""is_complete":false"#) || body.contains(r#""missing":[""#);
         }
         times.sort();
         let [median, max] =

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use anyhow::{Context as _, Result};
 use reqwest::Client;
 use roadstead_cli_common::exit::sentence;
 
@@ -24,10 +25,6 @@ const DEFAULTS: [u16; 2] = [8081, 7001];
 pub(crate) struct Plan(Vec<SocketAddr>);
 
 #[derive(Debug, thiserror::Error)]
-#[error("ROADSTEAD_ADMIN_LISTEN is not an address such as 0.0.0.0:8081")]
-pub(crate) struct AddressError;
-
-#[derive(Debug, thiserror::Error)]
 pub(crate) enum HealthError {
     #[error("nothing answers at {address}: {reason}")]
     NoAnswer { address: SocketAddr, reason: String },
@@ -38,11 +35,12 @@ pub(crate) enum HealthError {
 
 /// Determines where to request `/readyz`: at `ROADSTEAD_ADMIN_LISTEN` if it is set, and otherwise at the default admin
 /// ports on localhost.
-pub(crate) fn plan(variable: impl Fn(&str) -> Option<OsString>) -> Result<Plan, AddressError> {
+pub(crate) fn plan(variable: impl Fn(&str) -> Option<OsString>) -> Result<Plan> {
     let Some(text) = variable("ROADSTEAD_ADMIN_LISTEN").filter(|text| !text.is_empty()) else {
         return Ok(Plan(DEFAULTS.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port))).into()));
     };
-    let listen: SocketAddr = text.to_str().and_then(|text| text.parse().ok()).ok_or(AddressError)?;
+    let listen = text.to_str().and_then(|text| text.parse().ok());
+    let listen = listen.context("ROADSTEAD_ADMIN_LISTEN is not an address such as 0.0.0.0:8081")?;
     Ok(Plan(vec![reachable(listen)]))
 }
 

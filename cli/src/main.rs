@@ -19,11 +19,10 @@ mod settings;
 mod startup;
 mod tls;
 
-use std::convert::Infallible;
-use std::error::Error;
 use std::fmt::Display;
 use std::process::ExitCode;
 
+use anyhow::Result;
 use command::Command;
 use roadstead_allocator as _;
 use roadstead_cli_common::exit;
@@ -52,24 +51,24 @@ fn main() -> ExitCode {
         Command::Node(options) => run_server(options, node::plan, node::run),
         Command::Cluster(flags) => run_command(cluster::plan(*flags, variable), cluster::run),
         Command::Tls(flags) => run_command(tls::plan(flags), tls::run),
-        Command::Kubernetes(command) => run_command(Ok::<_, Infallible>(*command), kubernetes::run),
-        Command::Healthcheck => run_command(healthcheck::plan(variable), healthcheck::run),
+        Command::Kubernetes(command) => run_command(Ok(*command), kubernetes::run),
+        Command::Healthcheck => run_command(healthcheck::plan(variable), |plan| Ok(healthcheck::run(plan)?)),
         Command::Client(command) => match roadstead_client::run(*command, variable) {
             Ok(()) => ExitCode::SUCCESS,
-            Err(error) => exit::failed(error.exit_code(), &error),
+            Err(error) => exit::failed(roadstead_client::exit_code(&error), &*error),
         },
         Command::CredentialHelper { action } => roadstead_client::credential_helper::run(action, variable),
-        Command::TerraformProvider(command) => run_command(Ok::<_, Infallible>(command), roadstead_terraform::run),
+        Command::TerraformProvider(command) => run_command(Ok(command), roadstead_terraform::run),
         Command::Completion { shell } => exit::print_and_exit(&command::completion(shell)),
     }
 }
 
 /// Validates the settings of `serve`, `gateway` or `node`, and runs that server until it ends. With `--check-config`,
 /// prints the settings instead of running it.
-fn run_server<T: clap::Args + DeserializeOwned, P: Display, D: Error + 'static, E: Error + 'static>(
+fn run_server<T: clap::Args + DeserializeOwned, P: Display>(
     options: Overrides<T>,
-    plan: impl FnOnce(Overrides<T>) -> Result<P, D>,
-    run: impl FnOnce(P) -> Result<(), E>,
+    plan: impl FnOnce(Overrides<T>) -> Result<P>,
+    run: impl FnOnce(P) -> Result<()>,
 ) -> ExitCode {
     let check_only = options.is_check();
     let variables = options.variables().join(", ");
@@ -78,7 +77,7 @@ fn run_server<T: clap::Args + DeserializeOwned, P: Display, D: Error + 'static, 
         // Error messages name flags and file keys, but the invalid value may come from a forgotten environment
         // variable. The variables that are set are therefore listed too.
         Err(error) if !variables.is_empty() => {
-            let code = exit::failed(exit::USAGE, &error);
+            let code = exit::failed(exit::USAGE, &*error);
             exit::progress(format_args!("These environment variables override the configuration file: {variables}"));
             code
         }
@@ -88,13 +87,10 @@ fn run_server<T: clap::Args + DeserializeOwned, P: Display, D: Error + 'static, 
 
 /// Runs a command that is not a server, and returns its exit code. `plan` is the result of validating the command's
 /// flags.
-fn run_command<P, D: Error + 'static, E: Error + 'static>(
-    plan: Result<P, D>,
-    run: impl FnOnce(P) -> Result<(), E>,
-) -> ExitCode {
+fn run_command<P>(plan: Result<P>, run: impl FnOnce(P) -> Result<()>) -> ExitCode {
     match plan.map(run) {
-        Err(error) => exit::failed(exit::USAGE, &error),
-        Ok(Err(error)) => exit::failed(exit::FAILURE, &error),
+        Err(error) => exit::failed(exit::USAGE, &*error),
+        Ok(Err(error)) => exit::failed(exit::FAILURE, &*error),
         Ok(Ok(())) => ExitCode::SUCCESS,
     }
 }

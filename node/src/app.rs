@@ -194,56 +194,47 @@ impl Node {
 
     fn start_jobs(&self) {
         let timing = &self.membership.timing;
-        let meta = Arc::clone(&self.meta);
-        self.every(timing.session_check, move || {
-            let meta = Arc::clone(&meta);
-            async move {
-                if let Err(error) = meta.end_expired_sessions().await {
-                    debug!(%error, "failed to end expired sessions; the next check tries again");
-                }
+        self.every(timing.session_check, &self.meta, |meta| async move {
+            if let Err(error) = meta.end_expired_sessions().await {
+                debug!(%error, "failed to end expired sessions; the next check tries again");
             }
         });
-        let membership = Arc::clone(&self.membership);
-        self.every(timing.heartbeat, move || {
-            let membership = Arc::clone(&membership);
+        self.every(timing.heartbeat, &self.membership, |membership| {
             membership.group.runtime_config().elect(membership.may_elect());
             async move { membership.leadership.lead().await }
         });
         // Gateways subscribe to this member's stream of metadata changes. A heartbeat on that stream tells them that
         // they are up to date. So heartbeats are sent only while this member itself receives new commits.
         let feed = Arc::clone(&self.meta.feed);
-        let membership = Arc::clone(&self.membership);
-        self.every(WATCH_HEARTBEAT, move || {
+        self.every(WATCH_HEARTBEAT, &self.membership, move |membership| {
             if membership.leadership.is_current() {
                 feed.send_heartbeat();
             }
             std::future::ready(())
         });
-        let greeter = Arc::clone(&self.greeter);
-        self.every(timing.greet_interval, move || {
-            let greeter = Arc::clone(&greeter);
-            async move { greeter.greet().await }
-        });
-        let state = Arc::clone(&self.meta.state);
-        self.every(timing.checkpoint, move || {
-            let state = Arc::clone(&state);
-            async move {
-                // It is enough to log a failed sync of the state file. Applying the next log entry then fails too,
-                // which stops raft.
-                if let Err(error) = blocking(move || state.checkpoint()).await {
-                    error!(%error, "failed to sync the state file");
-                }
+        self.every(timing.greet_interval, &self.greeter, |greeter| async move { greeter.greet().await });
+        self.every(timing.checkpoint, &self.meta.state, |state| async move {
+            // It is enough to log a failed sync of the state file. Applying the next log entry then fails too,
+            // which stops raft.
+            if let Err(error) = blocking(move || state.checkpoint()).await {
+                error!(%error, "failed to sync the state file");
             }
         });
     }
 
-    fn every<F: Future<Output = ()> + Send>(&self, period: Duration, mut step: impl FnMut() -> F + Send + 'static) {
+    fn every<T: Send + Sync + 'static, F: Future<Output = ()> + Send>(
+        &self,
+        period: Duration,
+        subject: &Arc<T>,
+        mut step: impl FnMut(Arc<T>) -> F + Send + 'static,
+    ) {
+        let subject = Arc::clone(subject);
         let stop = self.stop.token().clone();
         self.jobs.spawn(async move {
             let mut ticks = interval(period);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-                step().await;
+                step(Arc::clone(&subject)).await;
             }
         });
     }

@@ -201,7 +201,7 @@ impl LocalMeta {
         let expired = self.sessions.expired(term, self.clock.monotonic(), &open);
         if !expired.is_empty() {
             tracing::info!(sessions = ?expired, "ending expired sessions");
-            self.propose(Command::EndSessions(expired.clone())).await?;
+            self.propose(Command::ExpireSessions(expired.clone())).await?;
         }
         Ok(expired)
     }

@@ -39,6 +39,35 @@ pub struct Group {
     /// in a row, without the pins, which have a table of their own
     #[prost(message, repeated, tag = "4")]
     pub rules: ::prost::alloc::vec::Vec<Rule>,
+    #[prost(message, repeated, tag = "5")]
+    pub teams: ::prost::alloc::vec::Vec<Team>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Team {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "2")]
+    pub members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Verdict {
+    #[prost(enumeration = "VerdictKind", tag = "1")]
+    pub kind: i32,
+    #[prost(bytes = "vec", tag = "2")]
+    pub digest: ::prost::alloc::vec::Vec<u8>,
+    #[prost(uint64, optional, tag = "3")]
+    pub group: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "4")]
+    pub name: ::core::option::Option<::prost::alloc::string::String>,
+    /// empty: none
+    #[prost(bytes = "vec", tag = "5")]
+    pub cause: ::prost::alloc::vec::Vec<u8>,
+    #[prost(string, tag = "6")]
+    pub author: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "7")]
+    pub reason: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "8")]
+    pub at: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Registry {
@@ -455,6 +484,8 @@ pub struct SeenDigest {
     pub digest: ::prost::alloc::vec::Vec<u8>,
     #[prost(uint64, tag = "2")]
     pub first_seen_at: u64,
+    #[prost(uint64, tag = "3")]
+    pub last_seen_at: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Reference {
@@ -722,6 +753,35 @@ pub struct Lease {
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
+pub enum VerdictKind {
+    Recalled = 0,
+    Released = 1,
+    Withdrawn = 2,
+}
+impl VerdictKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Recalled => "VERDICT_KIND_RECALLED",
+            Self::Released => "VERDICT_KIND_RELEASED",
+            Self::Withdrawn => "VERDICT_KIND_WITHDRAWN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "VERDICT_KIND_RECALLED" => Some(Self::Recalled),
+            "VERDICT_KIND_RELEASED" => Some(Self::Released),
+            "VERDICT_KIND_WITHDRAWN" => Some(Self::Withdrawn),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
 pub enum OnNotFound {
     Stale = 0,
     Gone = 1,
@@ -781,7 +841,6 @@ pub enum Effect {
     Replace = 3,
     Pin = 4,
     Cooldown = 5,
-    Release = 6,
 }
 impl Effect {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -796,7 +855,6 @@ impl Effect {
             Self::Replace => "EFFECT_REPLACE",
             Self::Pin => "EFFECT_PIN",
             Self::Cooldown => "EFFECT_COOLDOWN",
-            Self::Release => "EFFECT_RELEASE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -808,7 +866,6 @@ impl Effect {
             "EFFECT_REPLACE" => Some(Self::Replace),
             "EFFECT_PIN" => Some(Self::Pin),
             "EFFECT_COOLDOWN" => Some(Self::Cooldown),
-            "EFFECT_RELEASE" => Some(Self::Release),
             _ => None,
         }
     }
@@ -980,6 +1037,9 @@ pub struct Counts {
     /// The time of the last answered request. Only in the series of images.
     #[prost(uint64, tag = "14")]
     pub last_pulled_at: u64,
+    /// The time of the first answered request. Only in the series of digests.
+    #[prost(uint64, tag = "15")]
+    pub first_pulled_at: u64,
 }
 /// The value of a row of the table `statistics by half hour`: the half hours of one day.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1026,6 +1086,8 @@ pub struct StatisticsRow {
     pub rule: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "10")]
     pub counts: ::core::option::Option<Counts>,
+    #[prost(string, tag = "11")]
+    pub digest: ::prost::alloc::string::String,
 }
 /// Adds what a gateway has counted since its last report.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1090,6 +1152,61 @@ pub struct StatisticsPage {
     #[prost(bool, tag = "3")]
     pub has_next: bool,
 }
+/// The number of rows of one group, or of all, in the table `pullers`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PullerCount {
+    #[prost(uint64, tag = "1")]
+    pub rows: u64,
+    /// When a pull was last left out for lack of room; 0 if never.
+    #[prost(uint64, tag = "2")]
+    pub dropped_at: u64,
+}
+/// A gateway whose session has ended without its doing. It may have lost counts, and may serve an old configuration.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LostGateway {
+    #[prost(string, tag = "1")]
+    pub gateway: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub at: u64,
+    /// Whether it has opened a session since.
+    #[prost(bool, tag = "3")]
+    pub is_back: bool,
+}
+/// Selects rows of the series of digests. An empty list or text selects all.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PullersQuery {
+    #[prost(uint64, optional, tag = "1")]
+    pub group: ::core::option::Option<u64>,
+    #[prost(string, repeated, tag = "2")]
+    pub digests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "3")]
+    pub repositories: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "4")]
+    pub team: ::prost::alloc::string::String,
+    /// A row is selected if the time between its first and last pull overlaps `from..to`.
+    #[prost(uint64, tag = "5")]
+    pub from: u64,
+    #[prost(uint64, tag = "6")]
+    pub to: u64,
+    /// Further digests. They are looked for only in the repositories that have one of `digests`, or have them cached.
+    #[prost(string, repeated, tag = "7")]
+    pub recalled_too: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Eq)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PullersPage {
+    /// A platform is left out if the same account has a row for its index.
+    #[prost(message, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<StatisticsRow>,
+    /// Whether the query has reached a limit.
+    #[prost(bool, tag = "2")]
+    pub is_cut: bool,
+    /// As in `PullerCount`.
+    #[prost(uint64, tag = "3")]
+    pub dropped_at: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub lost_gateways: ::prost::alloc::vec::Vec<LostGateway>,
+}
 /// What the counts of a registry and an upstream are broken down by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -1105,6 +1222,9 @@ pub enum Series {
     /// `refused_pulls` by repository, tag and account. This is a separate series because clients can invent any number of
     /// names, which must not use up the rows for served images.
     RefusedImages = 4,
+    /// Answers with a manifest, by repository, digest, account and the requested tag. `pulls` counts GET requests, and
+    /// `tag_lookups` HEAD requests. Stored in the table `pullers`, and not by day. A row without a digest reports a loss.
+    Digests = 5,
 }
 impl Series {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1118,6 +1238,7 @@ impl Series {
             Self::Rules => "SERIES_RULES",
             Self::Images => "SERIES_IMAGES",
             Self::RefusedImages => "SERIES_REFUSED_IMAGES",
+            Self::Digests => "SERIES_DIGESTS",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1128,6 +1249,7 @@ impl Series {
             "SERIES_RULES" => Some(Self::Rules),
             "SERIES_IMAGES" => Some(Self::Images),
             "SERIES_REFUSED_IMAGES" => Some(Self::RefusedImages),
+            "SERIES_DIGESTS" => Some(Self::Digests),
             _ => None,
         }
     }
@@ -1179,7 +1301,7 @@ pub struct Proposal {
     pub open_shared_upstreams: bool,
     #[prost(
         oneof = "proposal::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58, 59"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58, 59, 60, 61, 62, 63"
     )]
     pub command: ::core::option::Option<proposal::Command>,
 }
@@ -1297,6 +1419,14 @@ pub mod proposal {
         ReleasePrefix(super::ReleasePrefix),
         #[prost(message, tag = "59")]
         ChangeRules(super::ChangeRules),
+        #[prost(message, tag = "60")]
+        ChangeTeams(super::ChangeTeams),
+        #[prost(message, tag = "61")]
+        ChangeVerdicts(super::ChangeVerdicts),
+        #[prost(message, tag = "62")]
+        ConfirmDigest(super::ConfirmDigest),
+        #[prost(message, tag = "63")]
+        ExpireSessions(super::EndSessions),
     }
 }
 /// Limits on the size of the configuration, in bytes of the message that carries it.
@@ -1402,6 +1532,29 @@ pub struct ChangeRules {
     /// the current rules, without the pins
     #[prost(message, repeated, tag = "4")]
     pub if_rules: ::prost::alloc::vec::Vec<Rule>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeTeams {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub teams: ::prost::alloc::vec::Vec<Team>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeVerdicts {
+    #[prost(uint64, optional, tag = "1")]
+    pub group: ::core::option::Option<u64>,
+    #[prost(message, repeated, tag = "2")]
+    pub add: ::prost::alloc::vec::Vec<Verdict>,
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub remove: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmDigest {
+    #[prost(message, optional, tag = "1")]
+    pub tag: ::core::option::Option<EntryRef>,
+    #[prost(bytes = "vec", tag = "2")]
+    pub digest: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleasePrefix {
@@ -1952,7 +2105,7 @@ pub struct ReadRequest {
     pub consistency: i32,
     #[prost(
         oneof = "read_request::Query",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 18, 19"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 18, 19, 20, 21"
     )]
     pub query: ::core::option::Option<read_request::Query>,
 }
@@ -1994,6 +2147,10 @@ pub mod read_request {
         Stories(super::StoryQuery),
         #[prost(message, tag = "19")]
         DigestTags(super::DigestTagsQuery),
+        #[prost(message, tag = "20")]
+        Pullers(super::PullersQuery),
+        #[prost(message, tag = "21")]
+        Images(super::ImagesQuery),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2040,7 +2197,7 @@ pub struct AllQuery {}
 pub struct QueryResponse {
     #[prost(
         oneof = "query_response::Response",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 17, 18"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 17, 18, 19, 20"
     )]
     pub response: ::core::option::Option<query_response::Response>,
 }
@@ -2082,6 +2239,10 @@ pub mod query_response {
         Stories(super::FoundStories),
         #[prost(message, tag = "18")]
         DigestTags(super::DigestTags),
+        #[prost(message, tag = "19")]
+        Pullers(super::PullersPage),
+        #[prost(message, tag = "20")]
+        Images(super::ImagesView),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2110,6 +2271,33 @@ pub struct Configuration {
     pub gitlab: ::core::option::Option<GitLabInstance>,
     #[prost(message, repeated, tag = "12")]
     pub prefixes: ::prost::alloc::vec::Vec<PrefixClaim>,
+    #[prost(message, repeated, tag = "13")]
+    pub verdicts: ::prost::alloc::vec::Vec<Verdict>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImagesQuery {
+    #[prost(uint64, optional, tag = "1")]
+    pub group: ::core::option::Option<u64>,
+    #[prost(bytes = "vec", repeated, tag = "2")]
+    pub digests: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ImagesView {
+    #[prost(message, repeated, tag = "1")]
+    pub tags: ::prost::alloc::vec::Vec<TagView>,
+    #[prost(bytes = "vec", repeated, tag = "2")]
+    pub platforms: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    #[prost(message, repeated, tag = "3")]
+    pub lost_gateways: ::prost::alloc::vec::Vec<LostGateway>,
+    #[prost(bytes = "vec", repeated, tag = "4")]
+    pub uncached: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TagView {
+    #[prost(message, optional, tag = "1")]
+    pub entry: ::core::option::Option<EntryRef>,
+    #[prost(message, repeated, tag = "2")]
+    pub history: ::prost::alloc::vec::Vec<SeenDigest>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TagQuery {
@@ -2793,6 +2981,11 @@ pub struct Report {
     /// absent without a disk tier
     #[prost(uint64, optional, tag = "11")]
     pub disk_limit_bytes: ::core::option::Option<u64>,
+    /// a revision
+    #[prost(uint64, tag = "12")]
+    pub configuration: u64,
+    #[prost(uint64, optional, tag = "13")]
+    pub unsent_since: ::core::option::Option<u64>,
 }
 /// The rate limits and failures of a source (a registry with one set of credentials) for one group. It has durations
 /// instead of points in time, because clocks differ.

@@ -87,6 +87,13 @@ pub const IMAGE_ROWS_MAX: u64 = 20_000;
 /// images. One group (tenant) may use half of the rows. Beyond the limit, requests are still counted, but not broken
 /// down by upstream, account or rule.
 pub const SERIES_ROWS_MAX: u64 = 5000;
+/// Most rows that record which account got which digest. One group may use half of them, and its anonymous clients a
+/// third. A pull adds about three rows, unless the account has pulled the same digest before.
+pub const PULLER_ROWS_MAX: u64 = 1_000_000;
+/// How long after an account's last pull of a digest that is remembered.
+pub const PULLERS_KEPT: Duration = Duration::from_hours(90 * 24);
+/// Most digests in one recall, or in one question about who pulled them.
+pub const DIGESTS_MAX: usize = 1000;
 /// How many days the daily statistics are kept. More than a year, so that an image that is pulled once a year still
 /// appears.
 pub const STATISTICS_KEPT_DAYS: u32 = 400;

@@ -1,10 +1,41 @@
 //! Validated display names and descriptions, and helpers that print sizes and untrusted text.
 
 use std::borrow::Borrow;
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::str::FromStr;
 
 use crate::limits;
+
+/// A one-line text that is shown to clients: the reason of a rule or a recall, or the image to use instead.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Note(String);
+
+/// The text is not a valid [`Note`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("must be one line of 1 to {} characters", limits::RULE_NOTE_MAX)]
+pub struct NoteError;
+
+impl Note {
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl FromStr for Note {
+    type Err = NoteError;
+
+    fn from_str(text: &str) -> Result<Self, NoteError> {
+        let fits = text.chars().count() <= limits::RULE_NOTE_MAX;
+        let valid = fits && !text.trim().is_empty() && !text.contains(char::is_control);
+        if valid { Ok(Self(text.to_owned())) } else { Err(NoteError) }
+    }
+}
+
+impl Display for Note {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
 
 /// A display name: not blank, at most [`limits::NAME_MAX`] characters.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -2,12 +2,13 @@
 
 use std::fmt;
 
-use roadstead_api::{FullRegistry, v1};
+use anyhow::bail;
+use roadstead_api::{FullRegistry, GroupName, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::configuration::upstream::is_public_or_cloud;
 use roadstead_proto::image_reference::ImageReference;
 
-use crate::error::{FindError, Result};
+use crate::error::{ClientError, Result};
 pub(super) use crate::names::Named;
 use crate::names::{self, Names};
 use roadstead_cli_common::text_forms::shown;
@@ -54,6 +55,14 @@ pub(super) async fn identify<T: Named>(api: &Api, name: &str) -> Result<Identifi
     };
     let labels = Names::of_groups(api).await?.labels(&names::all::<T>(api).await?);
     Ok(Identified { id, name: names::name(&labels, id) })
+}
+
+/// The given group, or else that of the default registry.
+pub(super) async fn group(api: &Api, given: Option<GroupName>) -> Result<GroupName> {
+    match given {
+        Some(group) => Ok(group),
+        None => Ok(GroupName::Id(registry(api, None).await?.group())),
+    }
 }
 
 /// Fetches the registry that `--registry` names. Without that flag, returns registry 1, which the server creates on its
@@ -117,18 +126,18 @@ impl<'a> ImageNames<'a> {
     }
 }
 
-fn default_position(all: &[FullRegistry], names: &Names) -> Result<usize, FindError> {
+fn default_position(all: &[FullRegistry], names: &Names) -> Result<usize> {
     match (all.iter().position(|one| one.id() == 1), all.len()) {
         (Some(index), _) => Ok(index),
-        (None, 0) => Err(FindError::NoRegistry),
+        (None, 0) => bail!("there is no registry yet; create one with `roadstead registry create NAME`"),
         (None, 1) => Ok(0),
-        _ => Err(FindError::Ambiguous(listed(all, 0..all.len(), names))),
+        _ => bail!("there are several registries: {}; select one with --registry", listed(all, 0..all.len(), names)),
     }
 }
 
 /// Returns the index in `all` of the object with this name. If none has it, tries names that are qualified with the
 /// group, such as `team-a/hub`.
-fn position<T: Named>(all: &[T], name: &str, names: &Names) -> Result<usize, FindError> {
+fn position<T: Named>(all: &[T], name: &str, names: &Names) -> Result<usize> {
     let mut matches: Vec<usize> = (0..all.len()).filter(|index| all[*index].name() == name).collect();
     if matches.is_empty() {
         let labels = names.labels(all);
@@ -141,9 +150,9 @@ fn position<T: Named>(all: &[T], name: &str, names: &Names) -> Result<usize, Fin
     let kind = T::KIND;
     let name = shown(name);
     match matches[..] {
-        [] => Err(FindError::Absent { kind, name, advice: format!("; see `roadstead {kind} list`") }),
+        [] => bail!(ClientError::Absent { kind, name, advice: format!("; see `roadstead {kind} list`") }),
         [index] => Ok(index),
-        _ => Err(FindError::Several { kind, name, names: listed(all, matches, names) }),
+        _ => bail!("several objects are named {kind} `{name}`: use one of {}", listed(all, matches, names)),
     }
 }
 

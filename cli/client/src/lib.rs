@@ -16,12 +16,13 @@ mod upstream_failure;
 use std::cell::Cell;
 use std::ffi::OsString;
 
+use commands::group::team;
 pub use commands::login::credential_helper;
 use commands::{
     adoption, apply, audit, cache, client_config, doctor, export, group, image, key, login, registry, rule, status,
     tag, token, upstream, usage, why,
 };
-pub use error::ClientError;
+pub use error::exit_code;
 use output::CommandOutput;
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::connection::{Connection, ServerAccess};
@@ -46,14 +47,17 @@ pub enum Command {
     Status(Flat<NoFlags>),
     /// Print a link that signs in to the web interface
     Ui(Flat<NoFlags>),
-    /// List, explain, download and delete cached images
+    /// List, explain, download, recall and delete images, and show who pulled them
     Image(Of<image::Command>),
     /// Show who pulled and changed what
     #[command(long_about = audit::LONG_ABOUT)]
     Audit(Flat<audit::Flags>),
-    /// List, create and delete groups, which keep teams apart
+    /// List, create and delete groups, which keep tenants apart
     #[command(long_about = group::LONG_ABOUT)]
     Group(Of<group::Command>),
+    /// List teams, or say which clients belong to one
+    #[command(long_about = team::LONG_ABOUT)]
+    Team(Flat<team::Flags>),
     /// Create, show, change and delete virtual registries
     Registry(Of<registry::Command>),
     /// Create, show, change, test, order and delete upstreams
@@ -125,6 +129,7 @@ impl Command {
             | Self::Image(Of { access, .. })
             | Self::Audit(Flat { access, .. })
             | Self::Group(Of { access, .. })
+            | Self::Team(Flat { access, .. })
             | Self::Registry(Of { access, .. })
             | Self::Upstream(Of { access, .. })
             | Self::Rule(Of { access, .. })
@@ -147,9 +152,9 @@ impl Command {
 
 /// Executes the command and prints the result.
 #[tokio::main(flavor = "current_thread")]
-pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) -> Result<(), ClientError> {
+pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) -> anyhow::Result<()> {
     let access = command.access().clone();
-    let api = || -> Result<Api, ClientError> { Ok(Api::new(Connection::find(access.clone(), &variable)?)?) };
+    let api = || -> anyhow::Result<Api> { Ok(Api::new(Connection::find(access.clone(), &variable)?)?) };
     let unprinted = Cell::new(None);
     let say = |output: CommandOutput| {
         if let Err(error) = print(&output.shown(access.output)) {
@@ -162,6 +167,7 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
         Command::Image(Of { command, .. }) => image::run(&api()?, command, say).await?,
         Command::Audit(Flat { flags, .. }) => say(audit::run(&api()?, flags).await?),
         Command::Group(Of { command, .. }) => say(group::run(&api()?, command).await?),
+        Command::Team(Flat { flags, .. }) => say(team::run(&api()?, flags).await?),
         Command::Registry(Of { command, .. }) => say(registry::run(&api()?, command).await?),
         Command::Upstream(Of { command, .. }) => {
             upstream::check_url_flag(&command, &access, &variable)?;

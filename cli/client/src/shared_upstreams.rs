@@ -1,10 +1,11 @@
 //! Handles upstreams that another group shares with the caller's group. The caller's token can list such an upstream,
 //! but can neither see its cache nor change it.
 
+use anyhow::bail;
 use roadstead_api::{FullUpstream, Role, v1};
 use roadstead_cli_common::api::Api;
 
-use crate::error::{FindError, Result};
+use crate::error::Result;
 use crate::find::{Identified, Named as _, identify};
 use crate::names::{self, Names};
 
@@ -26,7 +27,9 @@ pub(super) async fn of_other_groups(api: &Api) -> Result<Vec<(u64, String, Strin
 pub(super) async fn own_upstream(api: &Api, name: &str) -> Result<Identified> {
     let upstream = identify::<FullUpstream>(api, name).await?;
     match of_other_groups(api).await?.into_iter().find(|(id, ..)| *id == upstream.id) {
-        Some((_, name, group)) => Err(FindError::Shared { name, group }.into()),
+        Some((_, name, group)) => {
+            bail!("upstream `{name}` belongs to group `{group}`, and only that group or an admin can do this")
+        }
         None => Ok(upstream),
     }
 }

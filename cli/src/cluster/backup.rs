@@ -7,6 +7,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use anyhow::{Context as _, Result, bail};
 use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::private_file::sync_directory_of;
 use roadstead_cli_common::private_folder::create_private;
@@ -16,48 +17,32 @@ use roadstead_proto::limits::BACKUP_SILENCE_MAX;
 use roadstead_proto::text::shell_word;
 use roadstead_rpc::pb::admin::v1::SnapshotRequest;
 
-use super::call::{Admin, CallError};
+use super::call::Admin;
 use super::flags::Restore;
-use crate::startup::restore::{RestoreError, Source};
+use crate::startup::restore::{Source, UNWRITABLE};
 
 /// Interval of progress messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum BackupError {
-    #[error(transparent)]
-    Call(#[from] CallError),
-    #[error("cannot write {}; an existing file is unchanged", path.display())]
-    Write { path: PathBuf, source: io::Error },
-    #[error(transparent)]
-    Restore(#[from] RestoreError),
-    #[error("cannot read {}", path.display())]
-    Read { path: PathBuf, source: io::Error },
-    /// The node ended the download of the metadata snapshot without sending any data.
-    #[error("the node sent an empty snapshot; see its log")]
-    Empty,
-}
-
 /// Downloads a snapshot of the cluster's metadata to the file `out`, or to standard output if `out` is `-`. The file
 /// gets its name only once it is complete.
-pub(super) async fn snapshot(admin: &Admin, out: &Path, local: bool) -> Result<String, BackupError> {
+pub(super) async fn snapshot(admin: &Admin, out: &Path, local: bool) -> Result<String> {
     const ACTION: &str = "save the metadata";
     let mut client = admin.client()?;
     let mut chunks = admin.response(ACTION, BACKUP_SILENCE_MAX, client.snapshot(SnapshotRequest { local })).await?;
-    let failed = |source| BackupError::Write { path: out.to_owned(), source };
-    let mut partial = if out == Path::new("-") { None } else { Some(PartialFile::create(out).map_err(failed)?) };
+    let failed = || format!("cannot write {}; an existing file is unchanged", out.display());
+    let mut partial = if out == Path::new("-") { None } else { Some(PartialFile::create(out).with_context(failed)?) };
     let mut size = 0_u64;
     let mut last_progress = Instant::now();
     loop {
-        let timed_out =
-            |_| CallError::Timeout { action: ACTION, node: admin.node().clone(), timeout: BACKUP_SILENCE_MAX };
+        let timed_out = |_| admin.timed_out(ACTION, BACKUP_SILENCE_MAX);
         let chunk = tokio::time::timeout(BACKUP_SILENCE_MAX, chunks.message()).await.map_err(timed_out)?;
         let Some(chunk) = chunk.map_err(|status| admin.failed(ACTION, &status))? else { break };
         match &mut partial {
             Some(partial) => partial.file.write_all(&chunk.data),
             None => io::stdout().write_all(&chunk.data),
         }
-        .map_err(failed)?;
+        .with_context(failed)?;
         size += chunk.data.len() as u64;
         if last_progress.elapsed() >= PROGRESS_INTERVAL {
             last_progress = Instant::now();
@@ -65,14 +50,14 @@ pub(super) async fn snapshot(admin: &Admin, out: &Path, local: bool) -> Result<S
         }
     }
     if size == 0 {
-        return Err(BackupError::Empty);
+        bail!("the node sent an empty snapshot; see its log");
     }
     let Some(partial) = partial else {
-        io::stdout().flush().map_err(failed)?;
+        io::stdout().flush().with_context(failed)?;
         progress(format_args!("{size} bytes written"));
         return Ok(String::new());
     };
-    partial.finish().map_err(failed)?;
+    partial.finish().with_context(failed)?;
     Ok(format!(
         "Wrote {size} bytes to {}. The file contains names, addresses and encrypted passwords: store it and the secret key where \
          only you can read them.\n",
@@ -88,9 +73,9 @@ pub(crate) enum Origin {
 }
 
 /// Creates the data directory for the first node of a new cluster.
-pub(super) async fn restore(restore: &Restore, origin: Origin) -> Result<String, BackupError> {
+pub(super) async fn restore(restore: &Restore, origin: Origin) -> Result<String> {
     let Restore { data_dir, node_id, address, .. } = restore;
-    match (roadstead_node::is_unused(data_dir).map_err(RestoreError::Directory)?, restore.if_empty) {
+    match (roadstead_node::is_unused(data_dir).context(UNWRITABLE)?, restore.if_empty) {
         (true, _) => {}
         (false, true) => {
             return Ok(format!(
@@ -99,20 +84,19 @@ pub(super) async fn restore(restore: &Restore, origin: Origin) -> Result<String,
                 shell_word(data_dir.display())
             ));
         }
-        (false, false) => return Err(RestoreError::Node(NotEmpty { directory: data_dir.clone() }).into()),
+        (false, false) => return Err(NotEmpty { directory: data_dir.clone() }.into()),
     }
     let snapshot = match origin {
         Origin::File(path) => {
             progress(format_args!("reading {}", path.display()));
-            File::open(&path).map_err(|source| BackupError::Read { path, source })?
+            File::open(&path).context(format!("cannot read {}", path.display()))?
         }
         Origin::Store(source) => {
-            create_private(data_dir).map_err(RestoreError::Directory)?;
+            create_private(data_dir).context(UNWRITABLE)?;
             source.download(restore.backup, data_dir).await?.0
         }
     };
-    let cluster = roadstead_node::restore(data_dir, &snapshot, *node_id, &address.to_string(), SystemClock.now());
-    let cluster = cluster.map_err(RestoreError::Node)?;
+    let cluster = roadstead_node::restore(data_dir, &snapshot, *node_id, &address.to_string(), SystemClock.now())?;
     let data_dir = shell_word(data_dir.display());
     let address = shell_word(address);
     Ok(format!(

@@ -1,12 +1,11 @@
-//! The gRPC client with which `roadstead cluster` calls a raft node, and its error type.
+//! The gRPC client with which `roadstead cluster` calls a raft node.
 
 use std::time::Duration;
 
+use anyhow::{Error, Result, anyhow};
 use roadstead_cli_common::text_forms::HostPort;
 use roadstead_cli_common::time_limits::QUERY_TIMEOUT;
 use roadstead_proto::metadata::MetaError;
-use roadstead_proto::text::shell_word;
-use roadstead_rpc::dial::DialError;
 use roadstead_rpc::pb::admin::v1::admin_client::AdminClient;
 use roadstead_rpc::pb::admin::v1::{StatusRequest, StatusResponse};
 use roadstead_rpc::status::{from_status, was_sent};
@@ -20,40 +19,6 @@ pub(crate) struct Admin {
     node: HostPort,
     dialer: Dialer,
     has_identity: bool,
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum CallError {
-    #[error(transparent)]
-    Dial(#[from] DialError),
-    /// No connection was established.
-    #[error("cannot {action}: {node} is unreachable ({reason}); {advice}")]
-    Unreachable { action: &'static str, node: HostPort, reason: String, advice: &'static str },
-    /// The connection failed after the request was sent.
-    #[error(
-        "cannot {action}: the connection to {node} was lost ({reason}); the request may have been executed; {advice}"
-    )]
-    Disconnected { action: &'static str, node: HostPort, reason: String, advice: &'static str },
-    #[error(
-        "cannot {action}: {node} did not respond within {timeout:?}; the request may have been executed: see `roadstead cluster status`"
-    )]
-    Timeout { action: &'static str, node: HostPort, timeout: Duration },
-    #[error("cannot {action}: {node} denied access: {reason}; {advice}")]
-    Denied { action: &'static str, node: HostPort, reason: String, advice: &'static str },
-    /// The node rejected the request and changed nothing.
-    #[error("cannot {action}: {node} refused the request: {reason}")]
-    Refused { action: &'static str, node: HostPort, reason: String },
-    /// `cluster init` was refused, because one of the `--other` nodes is already in a cluster. Either the node to
-    /// initialise has lost its data, or the cluster was already initialised on another node.
-    #[error(
-        "no cluster was initialized, because {other} already is in cluster {cluster}; if {node} has lost its data, remove it there with \
-         `roadstead cluster remove --node {}`, and add it again",
-        shell_word(other)
-    )]
-    OtherCluster { node: HostPort, other: HostPort, cluster: String },
-    /// The node failed. It may have executed the request.
-    #[error("cannot {action}: {node} failed: {reason}; see `roadstead cluster status`, and try again")]
-    Failed { action: &'static str, node: HostPort, reason: String },
 }
 
 impl Admin {
@@ -72,7 +37,7 @@ impl Admin {
         &self.node
     }
 
-    pub(super) fn client(&self) -> Result<AdminClient<Channel>, CallError> {
+    pub(super) fn client(&self) -> Result<AdminClient<Channel>> {
         Ok(AdminClient::new(self.dialer.channel(&self.node.to_string(), ProcessRole::Node)?))
     }
 
@@ -80,21 +45,29 @@ impl Admin {
     /// which appears in errors as "cannot show the cluster".
     pub(super) async fn response<T>(
         &self,
-        action: &'static str,
+        action: &str,
         timeout: Duration,
         call: impl Future<Output = Result<Response<T>, Status>>,
-    ) -> Result<T, CallError> {
+    ) -> Result<T> {
         match tokio::time::timeout(timeout, call).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(self.failed(action, &status)),
-            Err(_) => Err(CallError::Timeout { action, node: self.node.clone(), timeout }),
+            Err(_) => Err(self.timed_out(action, timeout)),
         }
     }
 
+    pub(super) fn timed_out(&self, action: &str, timeout: Duration) -> Error {
+        let node = &self.node;
+        anyhow!(
+            "cannot {action}: {node} did not respond within {timeout:?}; the request may have been executed: see `roadstead cluster status`"
+        )
+    }
+
     /// Maps a gRPC status to an error.
-    pub(super) fn failed(&self, action: &'static str, status: &Status) -> CallError {
-        let node = self.node.clone();
-        let message = status.message().to_owned();
+    pub(super) fn failed(&self, action: &str, status: &Status) -> Error {
+        let node = &self.node;
+        let message = status.message();
+        let reason = reason(status);
         match status.code() {
             Code::PermissionDenied | Code::Unauthenticated => {
                 let advice = if self.has_identity {
@@ -102,19 +75,22 @@ impl Admin {
                 } else {
                     "set a certificate with --cluster-ca, --cluster-certificate and --cluster-key"
                 };
-                CallError::Denied { action, node, reason: message, advice }
+                anyhow!("cannot {action}: {node} denied access: {message}; {advice}")
             }
             Code::FailedPrecondition | Code::NotFound | Code::InvalidArgument | Code::AlreadyExists | Code::Aborted => {
-                CallError::Refused { action, node, reason: message }
+                anyhow!("cannot {action}: {node} refused the request: {message}")
             }
             _ if !was_sent(status) => {
-                CallError::Unreachable { action, node, reason: reason(status), advice: self.advice() }
+                anyhow!("cannot {action}: {node} is unreachable ({reason}); {}", self.advice())
             }
             // A status with a source error comes from the transport. A status that the node sent has no source.
             _ if std::error::Error::source(status).is_some() => {
-                CallError::Disconnected { action, node, reason: reason(status), advice: self.advice() }
+                anyhow!(
+                    "cannot {action}: the connection to {node} was lost ({reason}); the request may have been executed; {}",
+                    self.advice()
+                )
             }
-            _ => CallError::Failed { action, node, reason: reason(status) },
+            _ => anyhow!("cannot {action}: {node} failed: {reason}; see `roadstead cluster status`, and try again"),
         }
     }
 
@@ -127,7 +103,7 @@ impl Admin {
     }
 
     /// Returns the status of the whole cluster.
-    pub(crate) async fn status(&self) -> Result<StatusResponse, CallError> {
+    pub(crate) async fn status(&self) -> Result<StatusResponse> {
         let mut client = self.client()?;
         self.response("show the cluster", QUERY_TIMEOUT, client.status(StatusRequest { local: false })).await
     }

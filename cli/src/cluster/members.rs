@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::{Result, bail};
 use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::HostPort;
 use roadstead_cli_common::time_limits::{CALL_TIMEOUT, POLL_EVERY};
@@ -11,14 +12,14 @@ use roadstead_rpc::pb::admin::v1::{
 };
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::call::{Admin, CallError};
+use super::call::Admin;
 
 /// Timeout for adding a node, which may first have to receive a full raft snapshot. It is longer than the raft leader's
 /// own time limit, so that the user sees the leader's error and not just a timeout.
 const ADD_TIMEOUT: Duration = Duration::from_mins(20);
 
 /// Initialises a cluster on the called node, unless that node or one of `others` is already in a cluster.
-pub(crate) async fn init(admin: &Admin, others: Vec<HostPort>) -> Result<String, CallError> {
+pub(crate) async fn init(admin: &Admin, others: Vec<HostPort>) -> Result<String> {
     let node = admin.node();
     // A node that is already in a cluster is not an error, so that setup jobs can run repeatedly.
     let cluster = admin.status().await?.cluster;
@@ -28,7 +29,12 @@ pub(crate) async fn init(admin: &Admin, others: Vec<HostPort>) -> Result<String,
     for other in others {
         let cluster = admin.at(other.clone()).status().await?.cluster;
         if !cluster.is_empty() {
-            return Err(CallError::OtherCluster { node: node.clone(), other, cluster });
+            // Either the node to initialise has lost its data, or the cluster was already initialised on another node.
+            bail!(
+                "no cluster was initialized, because {other} already is in cluster {cluster}; if {node} has lost its data, remove it there with \
+                 `roadstead cluster remove --node {}`, and add it again",
+                shell_word(&other)
+            );
         }
     }
     let mut client = admin.client()?;
@@ -43,7 +49,7 @@ pub(crate) async fn init(admin: &Admin, others: Vec<HostPort>) -> Result<String,
 }
 
 /// Adds a node and reports its progress.
-pub(crate) async fn add(admin: &Admin, node: u64, address: &HostPort, voter: bool) -> Result<String, CallError> {
+pub(crate) async fn add(admin: &Admin, node: u64, address: &HostPort, voter: bool) -> Result<String> {
     let request = AddNodeRequest { node, address: address.to_string(), voter };
     let mut add_client = admin.client()?;
     let mut client = admin.client()?;
@@ -95,7 +101,7 @@ fn stage(cluster: &StatusResponse, node: u64) -> Option<String> {
     }
 }
 
-pub(super) async fn remove(admin: &Admin, node: u64) -> Result<String, CallError> {
+pub(super) async fn remove(admin: &Admin, node: u64) -> Result<String> {
     let mut client = admin.client()?;
     admin.response("remove the node", CALL_TIMEOUT, client.remove_node(RemoveNodeRequest { node })).await?;
     Ok(format!(
@@ -105,7 +111,7 @@ pub(super) async fn remove(admin: &Admin, node: u64) -> Result<String, CallError
 }
 
 /// Transfers the leadership to another node.
-pub(super) async fn transfer(admin: &Admin, to: Option<u64>) -> Result<String, CallError> {
+pub(super) async fn transfer(admin: &Admin, to: Option<u64>) -> Result<String> {
     let mut client = admin.client()?;
     let request = TransferLeaderRequest { to: to.unwrap_or(0) };
     let response = admin.response("transfer the leadership", CALL_TIMEOUT, client.transfer_leader(request)).await?;

@@ -13,8 +13,9 @@ mod status;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use backup::{BackupError, Origin};
-use call::{Admin, CallError};
+use anyhow::{Context as _, Result};
+use backup::Origin;
+use call::Admin;
 use flags::{Command, NodeAccess, NodeCommand, Restore};
 use roadstead_cli_common::arguments::Format;
 use roadstead_cli_common::exit::sentence;
@@ -22,7 +23,7 @@ use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_rpc::ProcessRole;
 
 use crate::gateway;
-use crate::settings::tls::{ClusterTlsOptions, TlsError};
+use crate::settings::tls::ClusterTlsOptions;
 pub(crate) use flags::{Flags, LONG_ABOUT};
 
 const NODE_VARIABLE: &str = "ROADSTEAD_NODE";
@@ -43,28 +44,8 @@ pub(crate) enum Plan {
     Restore(Restore, Origin),
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum PlanError {
-    #[error("{}; without flags, the files are those of {CA_VARIABLE}, {CERTIFICATE_VARIABLE} and {KEY_VARIABLE}", sentence(.0))]
-    Tls(#[from] TlsError),
-    #[error("{NODE_VARIABLE} is not a valid address: set it to HOST:PORT, such as 10.0.0.1:7000, or use --node")]
-    Variable,
-    #[error(transparent)]
-    Gateway(#[from] gateway::PlanError),
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ClusterError {
-    #[error(transparent)]
-    Output(#[from] roadstead_cli_common::exit::OutputError),
-    #[error(transparent)]
-    Call(#[from] CallError),
-    #[error(transparent)]
-    Backup(#[from] BackupError),
-}
-
 /// Validates the command and reads the certificates.
-pub(crate) fn plan(flags: Flags, variable: impl Fn(&str) -> Option<OsString>) -> Result<Plan, PlanError> {
+pub(crate) fn plan(flags: Flags, variable: impl Fn(&str) -> Option<OsString>) -> Result<Plan> {
     let command = match flags.command {
         Command::Call(command) => command,
         Command::Restore(restore) => {
@@ -79,7 +60,10 @@ pub(crate) fn plan(flags: Flags, variable: impl Fn(&str) -> Option<OsString>) ->
     let node = match (node, variable(NODE_VARIABLE)) {
         (Some(node), _) => node,
         (None, Some(text)) if !text.is_empty() => {
-            text.into_string().ok().and_then(|text| text.parse().ok()).ok_or(PlanError::Variable)?
+            let node = text.to_str().and_then(|text| text.parse().ok());
+            node.context(format!(
+                "{NODE_VARIABLE} is not a valid address: set it to HOST:PORT, such as 10.0.0.1:7000, or use --node"
+            ))?
         }
         (None, _) => DEFAULT_NODE.parse().expect("the default is HOST:PORT"),
     };
@@ -89,13 +73,19 @@ pub(crate) fn plan(flags: Flags, variable: impl Fn(&str) -> Option<OsString>) ->
         certificate: cluster_tls.certificate.or_else(|| file(CERTIFICATE_VARIABLE)),
         key: cluster_tls.key.or_else(|| file(KEY_VARIABLE)),
     };
-    let identity = cluster_tls.identity(ProcessRole::Admin)?;
+    let identity = cluster_tls.identity(ProcessRole::Admin).map_err(|error| {
+        let text = format!(
+            "{}; without flags, the files are those of {CA_VARIABLE}, {CERTIFICATE_VARIABLE} and {KEY_VARIABLE}",
+            sentence(&*error)
+        );
+        error.context(text)
+    })?;
     Ok(Plan::Call(Admin::new(node, identity), command))
 }
 
 /// Executes the command and prints the result.
 #[tokio::main(flavor = "current_thread")]
-pub(crate) async fn run(plan: Plan) -> Result<(), ClusterError> {
+pub(crate) async fn run(plan: Plan) -> Result<()> {
     let output = match plan {
         Plan::Call(admin, command) => perform(&admin, command).await?,
         Plan::Restore(restore, origin) => backup::restore(&restore, origin).await?,
@@ -103,16 +93,16 @@ pub(crate) async fn run(plan: Plan) -> Result<(), ClusterError> {
     Ok(roadstead_cli_common::exit::print(&output)?)
 }
 
-async fn perform(admin: &Admin, command: NodeCommand) -> Result<String, ClusterError> {
-    Ok(match command {
-        NodeCommand::Init { others, .. } => members::init(admin, others).await?,
+async fn perform(admin: &Admin, command: NodeCommand) -> Result<String> {
+    match command {
+        NodeCommand::Init { others, .. } => members::init(admin, others).await,
         NodeCommand::Status { output, json, .. } if json || output == Format::Json => {
-            status::json(&admin.status().await?)
+            Ok(status::json(&admin.status().await?))
         }
-        NodeCommand::Status { .. } => status::table(&admin.status().await?, SystemClock.now()),
-        NodeCommand::Add { id, address, learner, .. } => members::add(admin, id, &address, !learner).await?,
-        NodeCommand::Remove { id, .. } => members::remove(admin, id).await?,
-        NodeCommand::Transfer { to, .. } => members::transfer(admin, to).await?,
-        NodeCommand::Snapshot { out, local, .. } => backup::snapshot(admin, &out, local).await?,
-    })
+        NodeCommand::Status { .. } => Ok(status::table(&admin.status().await?, SystemClock.now())),
+        NodeCommand::Add { id, address, learner, .. } => members::add(admin, id, &address, !learner).await,
+        NodeCommand::Remove { id, .. } => members::remove(admin, id).await,
+        NodeCommand::Transfer { to, .. } => members::transfer(admin, to).await,
+        NodeCommand::Snapshot { out, local, .. } => backup::snapshot(admin, &out, local).await,
+    }
 }

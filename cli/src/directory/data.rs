@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use anyhow::{Error, Result, anyhow, bail};
 use roadstead_cli_common::private_file;
 use roadstead_cli_common::private_folder::{LOCK, close, create_private, is_open};
 use roadstead_proto::cache::lease::GatewayId;
@@ -25,41 +26,22 @@ pub(crate) struct Directory {
     _lock: File,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum DirectoryError {
-    #[error(
-        "the data directory {} is in use by another roadstead process; stop that process, or set another --data-dir",
-        path.display()
-    )]
-    InUse { path: PathBuf },
-    #[error("{} is not a directory; set another --data-dir", path.display())]
-    NotADirectory { path: PathBuf },
-    /// A path in the directory could not be created, read or written.
-    #[error("cannot access {} in the data directory: {source}; check that this user has write permission", path.display())]
-    Io { path: PathBuf, source: io::Error },
-    #[error(transparent)]
-    Format(#[from] roadstead_node::StartError),
-    /// The file does not contain a valid gateway id.
-    #[error("{} does not contain a valid gateway id; remove it, and the next start generates a new id", path.display())]
-    GatewayId { path: PathBuf },
-}
-
 impl Directory {
     /// Opens and locks a data directory. Creates it if it does not exist.
-    pub(crate) fn open(path: &Path) -> Result<Self, DirectoryError> {
-        let failed = |path: &Path| {
-            let path = path.to_owned();
-            move |source| DirectoryError::Io { path, source }
-        };
+    pub(crate) fn open(path: &Path) -> Result<Self> {
         if path.exists() && !path.is_dir() {
-            return Err(DirectoryError::NotADirectory { path: path.to_owned() });
+            bail!("{} is not a directory; set another --data-dir", path.display());
         }
         roadstead_node::check_format(&path.join(NODE))?;
         prepare(path).map_err(failed(path))?;
         // Messages show the absolute path, because operators may not know the working directory of a service.
         let path = path.canonicalize().map_err(failed(path))?;
-        let lock = lock(&path.join(LOCK)).map_err(failed(&path.join(LOCK)))?;
-        let lock = lock.ok_or_else(|| DirectoryError::InUse { path: path.clone() })?;
+        let Some(lock) = lock(&path.join(LOCK)).map_err(failed(&path.join(LOCK)))? else {
+            bail!(
+                "the data directory {} is in use by another roadstead process; stop that process, or set another --data-dir",
+                path.display()
+            );
+        };
         let directory = Self { path, _lock: lock };
         // If the folder of the embedded raft node exists, it is made private to this user. A missing folder is not
         // created here, because the node creates it itself.
@@ -70,16 +52,14 @@ impl Directory {
     }
 
     /// Creates the folder for blobs in the data directory.
-    pub(crate) fn with_blobs(self) -> Result<Self, DirectoryError> {
+    pub(crate) fn with_blobs(self) -> Result<Self> {
         self.with_folder(Self::blobs)
     }
 
-    fn with_folder(self, folder: impl FnOnce(&Self) -> PathBuf) -> Result<Self, DirectoryError> {
+    fn with_folder(self, folder: impl FnOnce(&Self) -> PathBuf) -> Result<Self> {
         let path = folder(&self);
-        match create_private(&path).and_then(|()| close(&path)) {
-            Ok(()) => Ok(self),
-            Err(source) => Err(DirectoryError::Io { path, source }),
-        }
+        create_private(&path).and_then(|()| close(&path)).map_err(failed(&path))?;
+        Ok(self)
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -121,19 +101,30 @@ impl Directory {
 
     /// Returns the ID that identifies this server process in a cluster. The ID is generated on the first start, and
     /// kept in the data directory.
-    pub(crate) fn gateway_id(&self) -> Result<GatewayId, DirectoryError> {
+    pub(crate) fn gateway_id(&self) -> Result<GatewayId> {
         let path = self.path.join("gateway-id");
-        let failed = |source| DirectoryError::Io { path: path.clone(), source };
-        if let Some(file) = private_file::read(&path).map_err(failed)? {
+        if let Some(file) = private_file::read(&path).map_err(failed(&path))? {
             let name = file.content.expose();
             if !is_plain_name(name) {
-                return Err(DirectoryError::GatewayId { path });
+                bail!(
+                    "{} does not contain a valid gateway id; remove it, and the next start generates a new id",
+                    path.display()
+                );
             }
             return Ok(GatewayId(name.to_owned()));
         }
-        let name = format!("gw-{}", random::hex(8).map_err(failed)?);
-        private_file::create(&path, &Secret::new(name.as_str())).map_err(failed)?;
+        let name = format!("gw-{}", random::hex(8).map_err(failed(&path))?);
+        private_file::create(&path, &Secret::new(name.as_str())).map_err(failed(&path))?;
         Ok(GatewayId(name))
+    }
+}
+
+fn failed(path: &Path) -> impl Fn(io::Error) -> Error {
+    move |source| {
+        anyhow!(
+            "cannot access {} in the data directory: {source}; check that this user has write permission",
+            path.display()
+        )
     }
 }
 

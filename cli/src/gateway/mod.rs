@@ -14,36 +14,18 @@ use std::fmt;
 use std::io::{self, Write as _};
 use std::path::Path;
 
+use anyhow::{Context as _, Result, bail};
 use roadstead_proto::configuration::secret::Secret;
-use roadstead_upstream::transport::reqwest_exchange::TransportError;
 use tokio_util::sync::CancellationToken;
 
 use crate::settings::{Overrides, SECRET_KEY_VARIABLE, Variable, resolve_storage};
-use crate::startup::error::ServerError;
 use crate::startup::http_clients::HttpClients;
 use crate::startup::process;
-use crate::startup::restore::{RestoreError, Source};
+use crate::startup::restore::Source;
 pub(crate) use help::{AFTER_LONG_HELP, LONG_ABOUT};
-use settings::ClusterSettingsError;
 pub(crate) use settings::GatewayOptions;
 pub(crate) use start::Plan;
 use start::Started;
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum PlanError {
-    #[error(transparent)]
-    Settings(#[from] ClusterSettingsError),
-    #[error(transparent)]
-    Transport(#[from] TransportError),
-    #[error("an environment variable is not valid; `roadstead gateway --check-config` names it")]
-    Variable(#[from] clap::Error),
-    #[error(
-        "no bucket is configured; set --config to the configuration file of a gateway, or --snapshot to a snapshot file"
-    )]
-    NoBackups,
-    #[error(transparent)]
-    Restore(#[from] RestoreError),
-}
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -52,12 +34,8 @@ impl fmt::Display for Plan {
 }
 
 /// Validates the settings. Reads files and the environment, writes nothing.
-pub(crate) fn plan(
-    options: Overrides<GatewayOptions>,
-    variable: impl Fn(&str) -> Option<OsString>,
-) -> Result<Plan, PlanError> {
-    let options = options.merge().map_err(ClusterSettingsError::from)?;
-    let (settings, cluster) = settings::resolve(options, &variable)?;
+pub(crate) fn plan(options: Overrides<GatewayOptions>, variable: impl Fn(&str) -> Option<OsString>) -> Result<Plan> {
+    let (settings, cluster) = settings::resolve(options.merge()?, &variable)?;
     let clients = HttpClients::new(&settings.transport)?;
     Ok(Plan { settings, cluster, clients })
 }
@@ -65,26 +43,28 @@ pub(crate) fn plan(
 /// Reads a gateway's configuration file and the environment to find the store with the metadata backups, and the key
 /// that decrypts them. Only these settings are validated: the restore may run on a machine where the gateway's other
 /// settings are not valid.
-pub(crate) fn backup_source(config: Option<&Path>, variable: Variable<'_>) -> Result<Source, PlanError> {
-    let options = Overrides::<GatewayOptions>::of_environment(config)?.merge().map_err(ClusterSettingsError::from)?;
-    let GatewayOptions { cluster, pulls, .. } = options;
-    let storage =
-        resolve_storage(&pulls.storage, variable).map_err(|error| ClusterSettingsError::Settings(error.into()))?;
+pub(crate) fn backup_source(config: Option<&Path>, variable: Variable<'_>) -> Result<Source> {
+    let options = Overrides::<GatewayOptions>::of_environment(config)
+        .context("an environment variable is not valid; `roadstead gateway --check-config` names it")?;
+    let GatewayOptions { cluster, pulls, .. } = options.merge()?;
+    let storage = resolve_storage(&pulls.storage, variable)?;
     if storage.bucket.is_none() && cluster.shared_directory.is_none() {
-        return Err(PlanError::NoBackups);
+        bail!(
+            "no bucket is configured; set --config to the configuration file of a gateway, or --snapshot to a snapshot file"
+        );
     }
     let key = variable(SECRET_KEY_VARIABLE).map(|key| Secret::new(key.to_string_lossy()));
     let data_dir = pulls.data_dir.unwrap_or_else(|| settings::DEFAULTS.data_dir.into());
     let key_file = cluster.secret_key_file.unwrap_or_else(|| data_dir.join("secret-key"));
-    Ok(Source::new(storage.bucket, cluster.shared_directory.unwrap_or_default(), key.as_ref(), key_file)?)
+    Source::new(storage.bucket, cluster.shared_directory.unwrap_or_default(), key.as_ref(), key_file)
 }
 
 /// Serves until a signal ends it.
-pub(crate) fn run(plan: Plan) -> Result<(), ServerError> {
+pub(crate) fn run(plan: Plan) -> Result<()> {
     process::run("gateway", plan.settings.options.log_format, |shutdown| serve(plan, shutdown))
 }
 
-async fn serve(plan: Plan, shutdown: CancellationToken) -> Result<(), ServerError> {
+async fn serve(plan: Plan, shutdown: CancellationToken) -> Result<()> {
     let Some(Started { gateway, pulls, admin, banner, directory }) = start::start(plan, &shutdown).await? else {
         tracing::info!("ended while it waited for the nodes");
         return Ok(());

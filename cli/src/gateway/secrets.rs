@@ -3,23 +3,25 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context as _, Result};
 use roadstead_cli_common::own_secrets::is_token;
 use roadstead_cli_common::private_file;
 use roadstead_proto::configuration::secret::Secret;
 
 use crate::directory::{AdminTokenError, AdminTokenSource, SecretKey, secret_key};
-use crate::startup::error::ServerError;
+use crate::settings::SECRET_KEY_VARIABLE;
 
 /// Reads the key that encrypts stored passwords: from the environment, else from `file`, else from the `default` path
 /// in the data directory.
-pub(crate) fn key(
-    environment: Option<&Secret>,
-    file: Option<&Path>,
-    default: PathBuf,
-) -> Result<SecretKey, ServerError> {
+pub(crate) fn key(environment: Option<&Secret>, file: Option<&Path>, default: PathBuf) -> Result<SecretKey> {
     let path = file.map_or(default, Path::to_owned);
     let key = secret_key::read(&path, environment)?;
-    key.ok_or(ServerError::NoSharedKey(path))
+    let missing = format!(
+        "there is no secret key: all gateways of a cluster have the same one; create it once (openssl rand -hex 32), and set \
+         {SECRET_KEY_VARIABLE}, or write it to {} or to the file of --secret-key-file",
+        path.display()
+    );
+    key.context(missing)
 }
 
 /// Reads the admin token from the environment or from the named file; `None` if neither is set.
@@ -43,7 +45,6 @@ pub(crate) fn admin_token(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::SECRET_KEY_VARIABLE;
 
     const KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 

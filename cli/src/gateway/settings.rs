@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use anyhow::{Result, anyhow, bail};
 use roadstead_cli_common::text_forms::{DurationText, HostPort};
 use roadstead_proto::cache::lease::GatewayId;
 use roadstead_proto::configuration::registry::RegionId;
@@ -11,8 +12,8 @@ use serde::Deserialize;
 
 use crate::directory::is_plain_name;
 use crate::settings::cluster_options::ClusterOptions;
-use crate::settings::tls::{ClusterTlsOptions, TlsError};
-use crate::settings::{self, FileError, PullOptions, RoleDefaults, Settings, SettingsError, Variable};
+use crate::settings::tls::{ClusterTlsOptions, NO_TLS};
+use crate::settings::{self, PullOptions, RoleDefaults, Settings, Variable};
 
 pub(super) const DEFAULTS: RoleDefaults = RoleDefaults {
     data_dir: "./roadstead-gateway",
@@ -51,58 +52,8 @@ pub(crate) struct ClusterSettings {
     pub(crate) identity: Option<Identity>,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ClusterSettingsError {
-    #[error(transparent)]
-    File(#[from] FileError),
-    #[error(transparent)]
-    Settings(#[from] SettingsError),
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-    #[error(
-        "no node is configured; set --node HOST:PORT or `nodes` in [cluster], or use `roadstead serve`, which needs none"
-    )]
-    NoNodes,
-    #[error("the gateway id `{0}` cannot be used; take 1 to 64 letters, digits, `-`, `_` and `.`")]
-    GatewayId(String),
-    #[error("the region `{0}` cannot be used: {1}")]
-    Region(String, String),
-    #[error(
-        "--peer-listen {0} is an unspecified address; set --peer-address HOST:PORT to the address at which other gateways reach this one"
-    )]
-    NoPeerAddress(SocketAddr),
-    #[error(
-        "--peer-address {0} is an unspecified address, to which other gateways cannot connect; set it to a specific one"
-    )]
-    UnspecifiedPeer(HostPort),
-    #[error(
-        "the peer address {0} is a loopback address, but the nodes are on other machines; set --peer-listen (and --peer-address) to an \
-         address of this machine that other gateways can connect to"
-    )]
-    LoopbackPeer(String),
-    #[error("--peer-listen and {1} are both {0}; use different ports")]
-    SameAddress(SocketAddr, &'static str),
-    #[error(
-        "no bucket is configured; gateways need a shared one: set [storage.s3], [storage.gcs] or [storage.azure], or set \
-         --shared-directory to a directory that all gateways share"
-    )]
-    NoBucket,
-    #[error(
-        "[storage] has a bucket and --shared-directory is set; blobs are stored in one of them, so remove the other"
-    )]
-    TwoPlaces,
-    #[error(
-        "{what} {address} is not on this machine, and there is no TLS: every client that connects to it could read and change \
-         everything; set --cluster-ca, --cluster-certificate and --cluster-key (`roadstead tls` creates the files), or --insecure in an isolated network"
-    )]
-    NoTls { what: &'static str, address: String },
-}
-
 /// Validates the options, and reads the files and variables that they name.
-pub(crate) fn resolve(
-    options: GatewayOptions,
-    variable: Variable<'_>,
-) -> Result<(Settings, ClusterSettings), ClusterSettingsError> {
+pub(crate) fn resolve(options: GatewayOptions, variable: Variable<'_>) -> Result<(Settings, ClusterSettings)> {
     let GatewayOptions { cluster: options, cluster_tls, mut pulls } = options;
     // Unlike `serve`, a gateway requires a token by default even on a loopback address, because a load balancer may
     // forward remote clients to it.
@@ -124,39 +75,55 @@ pub(crate) fn resolve(
     Ok((settings, cluster))
 }
 
-fn gateway_id(name: String) -> Result<GatewayId, ClusterSettingsError> {
-    if is_plain_name(&name) { Ok(GatewayId(name)) } else { Err(ClusterSettingsError::GatewayId(name)) }
+fn gateway_id(name: String) -> Result<GatewayId> {
+    if is_plain_name(&name) {
+        Ok(GatewayId(name))
+    } else {
+        bail!("the gateway id `{name}` cannot be used; take 1 to 64 letters, digits, `-`, `_` and `.`")
+    }
 }
 
-fn region(name: &str) -> Result<RegionId, ClusterSettingsError> {
-    name.parse().map_err(|error| ClusterSettingsError::Region(name.to_owned(), format!("{error}")))
+fn region(name: &str) -> Result<RegionId> {
+    name.parse().map_err(|error| anyhow!("the region `{name}` cannot be used: {error}"))
 }
 
-fn check(settings: &Settings, cluster: &ClusterSettings) -> Result<(), ClusterSettingsError> {
+fn check(settings: &Settings, cluster: &ClusterSettings) -> Result<()> {
     let ClusterOptions { nodes, peer_listen, peer_address, shared_directory, insecure, .. } = &cluster.options;
     let is_loopback = |address: &SocketAddr| address.ip().to_canonical().is_loopback();
     if nodes.is_empty() {
-        return Err(ClusterSettingsError::NoNodes);
+        bail!(
+            "no node is configured; set --node HOST:PORT or `nodes` in [cluster], or use `roadstead serve`, which needs none"
+        );
     }
     for (other, flag) in [(settings.options.listen, "--listen"), (settings.options.admin_listen, "--admin-listen")] {
         if other == *peer_listen && other.port() != 0 {
-            return Err(ClusterSettingsError::SameAddress(other, flag));
+            bail!("--peer-listen and {flag} are both {other}; use different ports");
         }
     }
     match peer_address {
-        None if peer_listen.ip().is_unspecified() => return Err(ClusterSettingsError::NoPeerAddress(*peer_listen)),
+        None if peer_listen.ip().is_unspecified() => bail!(
+            "--peer-listen {peer_listen} is an unspecified address; set --peer-address HOST:PORT to the address at which other gateways reach this one"
+        ),
         Some(address) if address.is_unspecified() => {
-            return Err(ClusterSettingsError::UnspecifiedPeer(address.clone()));
+            bail!(
+                "--peer-address {address} is an unspecified address, to which other gateways cannot connect; set it to a specific one"
+            );
         }
         _ => {}
     }
     match (&settings.storage.bucket, shared_directory) {
-        (None, None) => return Err(ClusterSettingsError::NoBucket),
-        (Some(_), Some(_)) => return Err(ClusterSettingsError::TwoPlaces),
+        (None, None) => bail!(
+            "no bucket is configured; gateways need a shared one: set [storage.s3], [storage.gcs] or [storage.azure], or set \
+             --shared-directory to a directory that all gateways share"
+        ),
+        (Some(_), Some(_)) => bail!(
+            "[storage] has a bucket and --shared-directory is set; blobs are stored in one of them, so remove the other"
+        ),
         _ => {}
     }
     if cluster.identity.is_none() && !insecure {
-        let no_tls = |what, address: String| Err(ClusterSettingsError::NoTls { what, address });
+        let no_tls =
+            |what: &str, address: String| Err(anyhow!("{what} {address} is not on this machine, and {NO_TLS}"));
         if !is_loopback(peer_listen) {
             return no_tls("--peer-listen", peer_listen.to_string());
         }
@@ -167,7 +134,10 @@ fn check(settings: &Settings, cluster: &ClusterSettings) -> Result<(), ClusterSe
     let is_unreachable = peer_address.as_ref().map_or_else(|| is_loopback(peer_listen), HostPort::is_loopback);
     if is_unreachable && nodes.iter().any(|node| !node.is_loopback()) {
         let address = peer_address.as_ref().map_or_else(|| peer_listen.to_string(), ToString::to_string);
-        return Err(ClusterSettingsError::LoopbackPeer(address));
+        bail!(
+            "the peer address {address} is a loopback address, but the nodes are on other machines; set --peer-listen (and --peer-address) to an \
+             address of this machine that other gateways can connect to"
+        );
     }
     Ok(())
 }

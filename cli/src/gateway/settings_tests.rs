@@ -6,7 +6,7 @@ use crate::settings::merged;
 const EXAMPLE: &str = include_str!("../../../deploy/config/gateway.toml");
 const MINIMUM: [&str; 4] = ["--node", "127.0.0.1:7000", "--shared-directory", "blobs"];
 
-fn resolved(arguments: &[&str], file: &str) -> Result<(Settings, ClusterSettings), ClusterSettingsError> {
+fn resolved(arguments: &[&str], file: &str) -> Result<(Settings, ClusterSettings)> {
     resolve(merged(arguments, file)?, &|_| None)
 }
 

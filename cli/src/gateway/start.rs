@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use anyhow::{Context as _, Result};
 use roadstead_base::http_server::{self, ListenerTransport};
 use roadstead_base::metrics::Running;
 use roadstead_base::telemetry::Telemetry;
@@ -24,7 +25,7 @@ use crate::settings::Settings;
 use crate::startup::banner::Banner;
 use crate::startup::certificate_reload::Certificates;
 use crate::startup::configure_or_warn::Configured;
-use crate::startup::error::ServerError;
+use crate::startup::error::GATEWAY_FAILED;
 use crate::startup::http_clients::HttpClients;
 use crate::startup::listen::{self, Listeners};
 use crate::startup::probes::{SharedListener, StartingProbes};
@@ -49,7 +50,7 @@ pub(crate) struct Started {
 }
 
 /// Starts the gateway, and waits until a metadata node answers. Returns `None` if `stop` is cancelled first.
-pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option<Started>, ServerError> {
+pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option<Started>> {
     let Plan { settings, cluster, clients } = plan;
     let Listeners { pulls, pulls_at, admin, admin_at } = Listeners::bind(&settings).await?;
     let (peers, peers_at) = listen::bind(cluster.options.peer_listen, "--peer-listen").await?;
@@ -109,7 +110,8 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
         dialer,
         certificate: settings.certificate.clone(),
     };
-    let gateway = Gateway::start(config, components).await?.with_peers(peers).with_web_interface(WebInterface::new);
+    let gateway = Gateway::start(config, components).await.context(GATEWAY_FAILED)?;
+    let gateway = gateway.with_peers(peers).with_web_interface(WebInterface::new);
     banner.warnings.extend(gateway.check_owner().await);
     Ok(Some(Started { gateway, pulls, admin, banner, directory }))
 }

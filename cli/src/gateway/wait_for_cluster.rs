@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::Result;
 use roadstead_cli_common::time_limits::POLL_EVERY;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::secret::Secret;
@@ -13,7 +14,6 @@ use tokio_util::sync::CancellationToken;
 use crate::directory::SecretKey;
 use crate::settings::Settings;
 use crate::startup::configure_or_warn::{ConfigureError, Configured, configure, settings_without_effect};
-use crate::startup::error::ServerError;
 use crate::startup::initial_registry_and_upstreams;
 use crate::startup::replace_admin_token::{has_other_admin_token, put_admin_token};
 
@@ -36,15 +36,13 @@ pub(crate) async fn join(
     meta: &dyn MetaStore,
     credentials: &JoinCredentials<'_>,
     stop: &CancellationToken,
-) -> Result<Option<Configured>, ServerError> {
+) -> Result<Option<Configured>> {
     let mut last_warning: Option<Instant> = None;
     loop {
         let Some(attempt) = stop.run_until_cancelled(attempt(meta, credentials)).await else { return Ok(None) };
-        let error = match attempt {
-            Err(ServerError::Configure(ConfigureError::Metadata(
-                error @ (MetaError::Unavailable(_) | MetaError::NotLeader { .. }),
-            ))) => error,
-            other => return other.map(Some),
+        let error = match attempt.as_ref().err().and_then(|error| error.downcast_ref::<ConfigureError>()) {
+            Some(ConfigureError::Metadata(error @ (MetaError::Unavailable(_) | MetaError::NotLeader { .. }))) => error,
+            _ => return attempt.map(Some),
         };
         if last_warning.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
             last_warning = Some(Instant::now());
@@ -56,7 +54,7 @@ pub(crate) async fn join(
     }
 }
 
-async fn attempt(meta: &dyn MetaStore, credentials: &JoinCredentials<'_>) -> Result<Configured, ServerError> {
+async fn attempt(meta: &dyn MetaStore, credentials: &JoinCredentials<'_>) -> Result<Configured> {
     match meta.configuration(Consistency::Linearizable).await {
         Ok(stored) => with_quorum(meta, credentials, stored).await,
         Err(error) => without_quorum(meta, credentials, error).await,
@@ -67,7 +65,7 @@ async fn with_quorum(
     meta: &dyn MetaStore,
     credentials: &JoinCredentials<'_>,
     stored: Configuration,
-) -> Result<Configured, ServerError> {
+) -> Result<Configured> {
     credentials.key.prove(&stored)?;
     let JoinCredentials { settings, key, token } = credentials;
     let mut configured = configure(meta, &stored, settings, &key.keyring, *token).await?;
@@ -90,7 +88,7 @@ async fn without_quorum(
     meta: &dyn MetaStore,
     credentials: &JoinCredentials<'_>,
     error: MetaError,
-) -> Result<Configured, ServerError> {
+) -> Result<Configured> {
     let local = meta.configuration(Consistency::Local).await;
     let Ok(configuration) = local else { return Err(ConfigureError::from(error).into()) };
     if initial_registry_and_upstreams::first_registry(&configuration).is_none() {

@@ -5,8 +5,9 @@
 
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use anyhow::{Context as _, Result, bail};
 use reqwest::Url;
 use roadstead_cli_common::exit::progress;
 use tokio_util::sync::CancellationToken;
@@ -18,33 +19,21 @@ use crate::startup::signals;
 const MARK: &str = "# Written by `roadstead kubernetes mirror`, which removes this file when it ends.\n";
 const FILE: &str = "hosts.toml";
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum MirrorError {
-    #[error("cannot watch for signals")]
-    Signals(#[source] io::Error),
-    #[error("cannot resolve {0}")]
-    Resolve(String, #[source] io::Error),
-    #[error("cannot change {}", .0.display())]
-    Write(PathBuf, #[source] io::Error),
-    #[error("the machine has a hosts.toml of its own for {0}; remove it, or remove {0} from machines.mirrors")]
-    Foreign(String),
-}
-
-pub(super) async fn run(flags: &Mirror) -> Result<(), MirrorError> {
+pub(super) async fn run(flags: &Mirror) -> Result<()> {
     let shutdown = CancellationToken::new();
-    signals::watch(shutdown.clone()).map_err(MirrorError::Signals)?;
+    signals::watch(shutdown.clone()).context("cannot watch for signals")?;
     let url = for_machines(flags.url.clone())?;
     write(&flags.directory, &flags.registries, &url)?;
     progress(format_args!("containerd pulls from {} through {url}", flags.registries.join(", ")));
     shutdown.cancelled().await;
-    remove_except(&flags.directory, &[]).map_err(|error| MirrorError::Write(flags.directory.clone(), error))
+    remove_except(&flags.directory, &[]).context(cannot_change(&flags.directory))
 }
 
 /// Replaces the DNS name of a Kubernetes Service by its IP address, because containerd does not use the cluster's DNS.
 /// The address stays the same for as long as the Service exists.
-fn for_machines(mut url: Url) -> Result<Url, MirrorError> {
+fn for_machines(mut url: Url) -> Result<Url> {
     if url.domain().is_some_and(|domain| domain.split('.').nth(2) == Some("svc")) {
-        let addresses = url.socket_addrs(|| None).map_err(|error| MirrorError::Resolve(url.to_string(), error))?;
+        let addresses = url.socket_addrs(|| None).context(format!("cannot resolve {url}"))?;
         if let Some(address) = addresses.first() {
             // The result is ignored: `set_ip_host` fails only for URLs that cannot have a host, and this URL has one.
             let _ = url.set_ip_host(address.ip());
@@ -53,19 +42,25 @@ fn for_machines(mut url: Url) -> Result<Url, MirrorError> {
     Ok(url)
 }
 
-fn write(directory: &Path, registries: &[String], url: &Url) -> Result<(), MirrorError> {
+fn write(directory: &Path, registries: &[String], url: &Url) -> Result<()> {
     let path = |registry: &String| directory.join(registry).join(FILE);
     if let Some(registry) = registries.iter().find(|registry| path(registry).exists() && !is_own(&path(registry))) {
-        return Err(MirrorError::Foreign(registry.clone()));
+        bail!(
+            "the machine has a hosts.toml of its own for {registry}; remove it, or remove {registry} from machines.mirrors"
+        );
     }
     let content = MARK.to_owned() + &roadstead_client::hosts_toml(url.as_str());
     for registry in registries {
         let folder = directory.join(registry);
-        replace(&folder, &content).map_err(|error| MirrorError::Write(folder, error))?;
+        replace(&folder, &content).context(cannot_change(&folder))?;
     }
     // If an earlier run was killed, its `hosts.toml` files are still there. This removes them for the registries that
     // are no longer listed.
-    remove_except(directory, registries).map_err(|error| MirrorError::Write(directory.to_owned(), error))
+    remove_except(directory, registries).context(cannot_change(directory))
+}
+
+fn cannot_change(path: &Path) -> String {
+    format!("cannot change {}", path.display())
 }
 
 /// Replaces `hosts.toml` atomically, because containerd reads the file for each pull.
@@ -110,7 +105,7 @@ mod tests {
         replace(&directory.join("quay.io"), "server = 'https://other.example'").unwrap();
 
         mirror("docker.io").unwrap();
-        assert!(matches!(mirror("quay.io"), Err(MirrorError::Foreign(_))));
+        assert!(mirror("quay.io").unwrap_err().to_string().contains("has a hosts.toml of its own for quay.io"));
         mirror("ghcr.io").unwrap();
         let exist = || ["docker.io", "ghcr.io", "quay.io"].map(|registry| directory.join(registry).exists());
         assert_eq!(exist(), [false, true, true]);

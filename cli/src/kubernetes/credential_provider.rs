@@ -6,6 +6,7 @@
 
 use std::io::Read;
 
+use anyhow::{Context as _, Result, bail};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -17,18 +18,11 @@ struct Request {
     service_account_token: String,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum RequestError {
-    #[error("standard input has no CredentialProviderRequest; the kubelet runs this command")]
-    Invalid(#[from] serde_json::Error),
-    #[error("the kubelet sent no token; set `tokenAttributes` for this provider, which needs Kubernetes 1.34")]
-    NoToken,
-}
-
-pub(super) fn respond(input: impl Read) -> Result<Value, RequestError> {
-    let Request { image, service_account_token } = serde_json::from_reader(input)?;
+pub(super) fn respond(input: impl Read) -> Result<Value> {
+    let Request { image, service_account_token } = serde_json::from_reader(input)
+        .context("standard input has no CredentialProviderRequest; the kubelet runs this command")?;
     if service_account_token.is_empty() {
-        return Err(RequestError::NoToken);
+        bail!("the kubelet sent no token; set `tokenAttributes` for this provider, which needs Kubernetes 1.34");
     }
     // The kubelet sends full names, such as docker.io/library/alpine.
     let registry = image.split('/').next().unwrap_or_default();
@@ -52,6 +46,7 @@ mod tests {
         let request = r#"{"image": "images.example:8443/all/library/alpine", "serviceAccountToken": "token"}"#;
         let auth = json!({"images.example:8443": {"username": "kubelet", "password": "token"}});
         assert_eq!(respond(request.as_bytes()).unwrap()["auth"], auth);
-        assert!(matches!(respond(r#"{"image": "docker.io/library/alpine"}"#.as_bytes()), Err(RequestError::NoToken)));
+        let error = respond(r#"{"image": "docker.io/library/alpine"}"#.as_bytes()).unwrap_err().to_string();
+        assert!(error.starts_with("the kubelet sent no token"), "{error}");
     }
 }

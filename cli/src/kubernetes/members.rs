@@ -3,49 +3,18 @@
 use std::fmt::Write as _;
 use std::net::ToSocketAddrs as _;
 
+use anyhow::{Result, bail};
 use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::HostPort;
 use roadstead_rpc::Identity;
 use roadstead_rpc::pb::admin::v1::{NodeRole, NodeStatus, StatusResponse};
 
 use super::flags::{Check, Member, Setup};
-use crate::cluster::call::{Admin, CallError};
+use crate::cluster::call::Admin;
 use crate::cluster::members::{add, init};
 
-#[derive(Debug, thiserror::Error)]
-pub(super) enum MemberError {
-    #[error(transparent)]
-    Call(#[from] CallError),
-    #[error("the nodes to join are in no cluster yet")]
-    NoCluster,
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum CheckError {
-    /// The change would stop pods whose nodes are still raft members. The message is a single line, because Helm 4
-    /// prints line breaks as escape sequences.
-    #[error(
-        "this change would stop nodes that are still members, and the cluster could lose its quorum; first remove them: {}; then \
-         repeat the change; then delete their volumes: `{deletion}`. Helm keeps a refused rollback pending: to give it up, roll \
-         back to the deployed revision",
-        removals.join(", ")
-    )]
-    StillMembers { removals: Vec<String>, deletion: String },
-    #[error("this change would stop nodes that may be members; if they are not, repeat it with --no-hooks")]
-    Unknown(#[source] CallError),
-    #[error(
-        "the members cannot be found, because this pod resolves no names; repair that, or repeat the change with --no-hooks"
-    )]
-    NoDns,
-    #[error(
-        "node {0} does not answer, so the restart of another one would lose the quorum; first repair or replace it. If this change is \
-         the repair, or restarts no node, repeat it with --no-hooks"
-    )]
-    NoSpareVoter(u64),
-}
-
 /// Initialises the raft cluster if there is none, and adds each node of `--member` that is not yet a member.
-pub(super) async fn add_missing(identity: &Identity, flags: &Setup) -> Result<(), MemberError> {
+pub(super) async fn add_missing(identity: &Identity, flags: &Setup) -> Result<()> {
     let (admin, status) = match (find_cluster(Some(identity), &flags.nodes).await?, flags.nodes.first()) {
         (Some(found), _) => found,
         (None, Some(first)) if !flags.learner => {
@@ -54,7 +23,7 @@ pub(super) async fn add_missing(identity: &Identity, flags: &Setup) -> Result<()
             progress(format_args!("initialized the cluster on {first}"));
             (admin, StatusResponse::default())
         }
-        (None, _) => return Err(MemberError::NoCluster),
+        (None, _) => bail!("the nodes to join are in no cluster yet"),
     };
     // Existing members are skipped. Adding a voter again changes nothing, but the call fails while that node is down.
     for member in &flags.members {
@@ -67,18 +36,24 @@ pub(super) async fn add_missing(identity: &Identity, flags: &Setup) -> Result<()
 
 /// Runs before a Helm upgrade or rollback. Fails if the change would stop a node that is still a raft member, or if a
 /// rolling restart would lose the quorum. Returns a message for the log.
-pub(super) async fn check_removed(identity: Option<Identity>, flags: &Check) -> Result<&'static str, CheckError> {
+pub(super) async fn check_removed(identity: Option<Identity>, flags: &Check) -> Result<&'static str> {
     let Check { namespace, stateful_set, replicas, nodes, .. } = flags;
     // Finds the existing pods by DNS: a pod's name resolves for as long as the pod exists, even if it is not ready.
     let pods: Vec<&Member> = nodes.iter().filter(|node| node.address.to_string().to_socket_addrs().is_ok()).collect();
     if pods.is_empty() && ("kubernetes.default.svc", 443).to_socket_addrs().is_err() {
-        return Err(CheckError::NoDns);
+        bail!(
+            "the members cannot be found, because this pod resolves no names; repair that, or repeat the change with --no-hooks"
+        );
     }
     let addresses: Vec<HostPort> = pods.iter().map(|pod| pod.address.clone()).collect();
     let status = match find_cluster(identity.as_ref(), &addresses).await {
         Ok(Some((_, status))) => status,
         Ok(None) => return Ok("There is no cluster yet.\n"),
-        Err(error) if pods.iter().any(|pod| pod.number > *replicas) => return Err(CheckError::Unknown(error)),
+        Err(error) if pods.iter().any(|pod| pod.number > *replicas) => {
+            return Err(error.context(
+                "this change would stop nodes that may be members; if they are not, repeat it with --no-hooks",
+            ));
+        }
         // An unreachable cluster does not block a change that stops no pod, because that change may be what repairs the
         // cluster.
         Err(_) => return Ok("The cluster does not respond, but no pod is stopped.\n"),
@@ -91,11 +66,22 @@ pub(super) async fn check_removed(identity: Option<Identity>, flags: &Check) -> 
         removals.push(format!("`kubectl -n {namespace} exec {stateful_set}-1 -- {remove}`"));
         let _ = write!(deletion, " data-{stateful_set}-{number}");
     }
-    if removals.is_empty() {
-        blocking_voter(&status).map_or(Ok("No member is stopped.\n"), |node| Err(CheckError::NoSpareVoter(node)))
-    } else {
-        Err(CheckError::StillMembers { removals, deletion })
+    if !removals.is_empty() {
+        // The message is a single line, because Helm 4 prints line breaks as escape sequences.
+        bail!(
+            "this change would stop nodes that are still members, and the cluster could lose its quorum; first remove them: {}; then \
+             repeat the change; then delete their volumes: `{deletion}`. Helm keeps a refused rollback pending: to give it up, roll \
+             back to the deployed revision",
+            removals.join(", ")
+        );
     }
+    if let Some(node) = blocking_voter(&status) {
+        bail!(
+            "node {node} does not answer, so the restart of another one would lose the quorum; first repair or replace it. If this change is \
+             the repair, or restarts no node, repeat it with --no-hooks"
+        );
+    }
+    Ok("No member is stopped.\n")
 }
 
 /// Returns a raft voter that is down, if a rolling restart of the pods would lose the quorum because of it.
@@ -116,10 +102,7 @@ fn blocking_voter(status: &StatusResponse) -> Option<u64> {
 ///
 /// If no member is found and a node is unreachable, fails instead of returning `None`. The unreachable node may be a
 /// member, and the caller would then initialise a second cluster, for example on a node that has lost its volume.
-async fn find_cluster(
-    identity: Option<&Identity>,
-    nodes: &[HostPort],
-) -> Result<Option<(Admin, StatusResponse)>, CallError> {
+async fn find_cluster(identity: Option<&Identity>, nodes: &[HostPort]) -> Result<Option<(Admin, StatusResponse)>> {
     let mut failure = None;
     for node in nodes {
         let admin = Admin::new(node.clone(), identity.cloned());

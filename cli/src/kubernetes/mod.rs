@@ -9,46 +9,27 @@ mod members;
 mod secrets;
 mod stuck_pods;
 
-use std::error::Error;
-
+use anyhow::Result;
 use api_server::ApiServer;
 use flags::{Check, Setup};
 pub(crate) use flags::{Command, LONG_ABOUT};
-use roadstead_cli_common::exit::{OutputError, print, progress, sentence};
+use roadstead_cli_common::exit::{print, progress, sentence};
 use roadstead_cli_common::time_limits::POLL_EVERY;
 use roadstead_rpc::ProcessRole;
 
-use crate::settings::tls::TlsError;
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum KubernetesError {
-    #[error(transparent)]
-    Output(#[from] OutputError),
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-    #[error(transparent)]
-    ApiServer(#[from] api_server::ApiServerError),
-    #[error(transparent)]
-    Members(#[from] members::CheckError),
-    #[error(transparent)]
-    Mirror(#[from] containerd_hosts_files::MirrorError),
-    #[error(transparent)]
-    CredentialProvider(#[from] credential_provider::RequestError),
-}
-
 #[tokio::main(flavor = "current_thread")]
-pub(crate) async fn run(command: Command) -> Result<(), KubernetesError> {
+pub(crate) async fn run(command: Command) -> Result<()> {
     match command {
         Command::Setup(flags) => setup(&flags).await,
         Command::Check(flags) => check(&flags).await,
-        Command::Mirror(flags) => Ok(containerd_hosts_files::run(&flags).await?),
+        Command::Mirror(flags) => containerd_hosts_files::run(&flags).await,
         Command::CredentialProvider => Ok(print(&credential_provider::respond(std::io::stdin())?)?),
     }
 }
 
 /// Creates the Secrets and forms the cluster. Each step is retried for ever, because a volume, a machine or a DNS
 /// record may appear hours after the installation.
-async fn setup(flags: &Setup) -> Result<(), KubernetesError> {
+async fn setup(flags: &Setup) -> Result<()> {
     let api = ApiServer::of_pod()?;
     until_done(async || secrets::create_missing(&api, flags).await).await;
     let identity = until_done(async || secrets::identity(&api, &flags.node_certificate).await).await;
@@ -59,7 +40,7 @@ async fn setup(flags: &Setup) -> Result<(), KubernetesError> {
     Ok(print(&"All nodes are members of the cluster.\n")?)
 }
 
-async fn check(flags: &Check) -> Result<(), KubernetesError> {
+async fn check(flags: &Check) -> Result<()> {
     // This check is a Helm upgrade hook, but some deployment tools run it on the first installation too. The
     // certificate does not exist then, and neither does a cluster to check.
     if flags.cluster_tls.certificate.as_ref().is_some_and(|file| !file.exists()) {
@@ -70,12 +51,12 @@ async fn check(flags: &Check) -> Result<(), KubernetesError> {
 }
 
 /// Repeats a step until it succeeds. Prints each error that differs from the previous one.
-async fn until_done<T, E: Error + 'static>(step: impl AsyncFn() -> Result<T, E>) -> T {
+async fn until_done<T>(step: impl AsyncFn() -> Result<T>) -> T {
     let mut previous = String::new();
     loop {
         let reason = match step().await {
             Ok(value) => return value,
-            Err(error) => sentence(&error),
+            Err(error) => sentence(&*error),
         };
         if reason != previous {
             progress(format_args!("waiting: {reason}"));

@@ -5,48 +5,27 @@
 //!
 //! The Secrets have no labels, so that deployment tools do not prune them as leftovers of the release.
 
+use anyhow::{Context as _, Result, bail};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use roadstead_cli_common::exit::progress;
 use roadstead_proto::configuration::secret::Secret;
-use roadstead_rpc::identity::CertificateError;
 use roadstead_rpc::{Identity, IdentityPem, ProcessRole};
 use serde_json::{Value, json};
 
-use super::api_server::{ApiServer, ApiServerError, Resource};
+use super::api_server::{ApiServer, Resource};
 use super::flags::Setup;
-use crate::tls::authority::{Authority, AuthorityError, Subject, Validity};
+use crate::tls::authority::{Authority, Subject, Validity};
 
 /// The validity of the generated certificates: ten years, because nothing renews them.
 const VALID: std::time::Duration = std::time::Duration::from_hours(3650 * 24);
 const TLS: &str = "kubernetes.io/tls";
 
-#[derive(Debug, thiserror::Error)]
-pub(super) enum SecretError {
-    #[error(transparent)]
-    ApiServer(#[from] ApiServerError),
-    #[error(transparent)]
-    Authority(#[from] AuthorityError),
-    #[error("the certificate of the nodes cannot be used")]
-    Certificate(#[from] CertificateError),
-    #[error("the operating system provides no random numbers")]
-    Random(#[from] std::io::Error),
-    #[error("the Secret {0} does not exist")]
-    Missing(String),
-    #[error("the Secret {secret} has no key {key}")]
-    Key { secret: String, key: &'static str },
-    #[error(
-        "the Secret {missing} is missing, and {existing} is from another authority than that in {authority}; delete {existing} too, \
-         and restart all pods"
-    )]
-    OtherAuthority { missing: String, existing: String, authority: String },
-}
-
-pub(super) async fn create_missing(api: &ApiServer, flags: &Setup) -> Result<(), SecretError> {
+pub(super) async fn create_missing(api: &ApiServer, flags: &Setup) -> Result<()> {
     if let Some(name) = &flags.keys
         && api.get(Resource::Secret, name).await?.is_none()
     {
-        let random = || crate::random::hex(32);
+        let random = || crate::random::hex(32).context("the operating system provides no random numbers");
         let keys = json!({"secret-key": random()?, "admin-token": random()?, "metrics-token": random()?});
         create(api, name, "Opaque", &keys).await?;
     }
@@ -66,8 +45,10 @@ pub(super) async fn create_missing(api: &ApiServer, flags: &Setup) -> Result<(),
         if let Some(secret) = api.get(Resource::Secret, other).await?
             && text(&secret, "ca.crt")? != ca
         {
-            let authority = authority_name.clone();
-            return Err(SecretError::OtherAuthority { missing: name.clone(), existing: other.clone(), authority });
+            bail!(
+                "the Secret {name} is missing, and {other} is from another authority than that in {authority_name}; delete {other} too, \
+                 and restart all pods"
+            );
         }
         let subject = Subject { roles, name: name.clone(), validity: Validity::from_now(VALID) };
         let issued = Authority::from_key(&Secret::new(text(&authority, "tls.key")?))?.issue(&subject)?;
@@ -78,19 +59,20 @@ pub(super) async fn create_missing(api: &ApiServer, flags: &Setup) -> Result<(),
 }
 
 /// Reads a certificate through the Kubernetes API. The pod cannot mount the Secret, because the pod itself creates it.
-pub(super) async fn identity(api: &ApiServer, name: &str) -> Result<Identity, SecretError> {
-    let secret = api.get(Resource::Secret, name).await?.ok_or_else(|| SecretError::Missing(name.to_owned()))?;
-    Ok(Identity::new(&IdentityPem {
+pub(super) async fn identity(api: &ApiServer, name: &str) -> Result<Identity> {
+    let secret = api.get(Resource::Secret, name).await?.context(format!("the Secret {name} does not exist"))?;
+    Identity::new(&IdentityPem {
         authority: text(&secret, "ca.crt")?,
         certificate: text(&secret, "tls.crt")?,
         key: Secret::new(text(&secret, "tls.key")?),
-    })?)
+    })
+    .context("the certificate of the nodes cannot be used")
 }
 
 /// Returns the Secret with the certificate authority, and creates it if it is missing. It is stored before any
 /// certificate is issued, so that nodes and gateways get the same authority even if a Job is interrupted or two Jobs
 /// run at once.
-async fn authority(api: &ApiServer, name: &str) -> Result<Value, SecretError> {
+async fn authority(api: &ApiServer, name: &str) -> Result<Value> {
     if let Some(secret) = api.get(Resource::Secret, name).await? {
         return Ok(secret);
     }
@@ -99,17 +81,15 @@ async fn authority(api: &ApiServer, name: &str) -> Result<Value, SecretError> {
     create(api, name, TLS, &json!({"tls.crt": certificate, "tls.key": authority.key().expose()})).await
 }
 
-async fn create(api: &ApiServer, name: &str, kind: &str, files: &Value) -> Result<Value, SecretError> {
+async fn create(api: &ApiServer, name: &str, kind: &str, files: &Value) -> Result<Value> {
     let secret = json!({"metadata": {"name": name}, "type": kind, "stringData": files});
     let secret = api.create(Resource::Secret, secret).await?;
     progress(format_args!("created the Secret {name}"));
     Ok(secret)
 }
 
-fn text(secret: &Value, key: &'static str) -> Result<String, SecretError> {
+fn text(secret: &Value, key: &str) -> Result<String> {
     let bytes = secret["data"][key].as_str().and_then(|encoded| BASE64_STANDARD.decode(encoded).ok());
     let name = secret["metadata"]["name"].as_str().unwrap_or_default();
-    bytes
-        .and_then(|bytes| String::from_utf8(bytes).ok())
-        .ok_or_else(|| SecretError::Key { secret: name.to_owned(), key })
+    bytes.and_then(|bytes| String::from_utf8(bytes).ok()).context(format!("the Secret {name} has no key {key}"))
 }

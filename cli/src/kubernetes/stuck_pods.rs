@@ -5,32 +5,25 @@
 //! updates one pod, and waits until it is ready before updating the next. But a raft node is ready only while a
 //! majority of the nodes runs, and the other pods still have the broken specification.
 
+use anyhow::{Context as _, Result};
 use roadstead_cli_common::exit::progress;
 use serde_json::Value;
 
-use super::api_server::{ApiServer, ApiServerError, Resource};
+use super::api_server::{ApiServer, Resource};
 use super::flags::Member;
 
-#[derive(Debug, thiserror::Error)]
-pub(super) enum PodError {
-    #[error(transparent)]
-    ApiServer(#[from] ApiServerError),
-    #[error("Kubernetes has not processed the StatefulSet {0} yet")]
-    Unprocessed(String),
-    #[error("no pod of the StatefulSet {0} runs with the current specification; see `kubectl describe pods`")]
-    Unproven(String),
-}
-
-pub(super) async fn replace(api: &ApiServer, stateful_set: &str, members: &[Member]) -> Result<(), PodError> {
+pub(super) async fn replace(api: &ApiServer, stateful_set: &str, members: &[Member]) -> Result<()> {
     let set = api.get(Resource::StatefulSet, stateful_set).await?;
     let set = set.filter(|set| set["status"]["observedGeneration"] == set["metadata"]["generation"]);
-    let set = set.ok_or_else(|| PodError::Unprocessed(stateful_set.to_owned()))?;
+    let set = set.context(format!("Kubernetes has not processed the StatefulSet {stateful_set} yet"))?;
     let mut pods = Vec::new();
     for member in members {
         pods.extend(api.get(Resource::Pod, &format!("{stateful_set}-{}", member.number)).await?);
     }
     let stuck = stuck(&pods, &set["status"]["updateRevision"]);
-    for pod in stuck.ok_or_else(|| PodError::Unproven(stateful_set.to_owned()))? {
+    for pod in stuck.context(format!(
+        "no pod of the StatefulSet {stateful_set} runs with the current specification; see `kubectl describe pods`"
+    ))? {
         let name = pod["metadata"]["name"].as_str().unwrap_or_default();
         api.delete(Resource::Pod, name, pod).await?;
         progress(format_args!("deleted the pod {name}, which had an earlier specification and did not run"));

@@ -8,6 +8,7 @@ mod settings;
 use std::io::{self, Write as _};
 use std::sync::Arc;
 
+use anyhow::{Context as _, Result, anyhow};
 use banner::Banner;
 use roadstead_base::http_server::{self, ListenerTransport};
 use roadstead_base::metrics::Running;
@@ -20,23 +21,23 @@ use tokio_util::sync::CancellationToken;
 use crate::directory;
 use crate::settings::Overrides;
 use crate::startup::certificate_reload::Certificates;
-use crate::startup::error::ServerError;
+use crate::startup::error::{CLOSE_FAILED, NODE_FAILED};
 use crate::startup::{listen, process, process_metrics};
 pub(crate) use help::{AFTER_LONG_HELP, LONG_ABOUT};
 use readiness_and_liveness::Probes;
-pub(crate) use settings::{NodeOptions, Settings, SettingsError};
+pub(crate) use settings::{NodeOptions, Settings};
 
 /// Reads and validates the settings. Writes nothing.
-pub(crate) fn plan(options: Overrides<NodeOptions>) -> Result<Settings, SettingsError> {
+pub(crate) fn plan(options: Overrides<NodeOptions>) -> Result<Settings> {
     settings::resolve(options.merge()?)
 }
 
 /// Serves until a signal ends it.
-pub(crate) fn run(settings: Settings) -> Result<(), ServerError> {
+pub(crate) fn run(settings: Settings) -> Result<()> {
     process::run("node", settings.options.log_format, |shutdown| serve(settings, shutdown))
 }
 
-async fn serve(settings: Settings, shutdown: CancellationToken) -> Result<(), ServerError> {
+async fn serve(settings: Settings, shutdown: CancellationToken) -> Result<()> {
     let Settings { options, identity, certificate, metrics_token } = settings;
     let (listener, listens_at) = listen::bind(options.listen, "--listen").await?;
     let (admin, admin_at) = listen::bind(options.admin_listen, "--admin-listen").await?;
@@ -53,8 +54,8 @@ async fn serve(settings: Settings, shutdown: CancellationToken) -> Result<(), Se
     };
     let components = Components { dialer: Dialer::new(identity.clone()), ..Components::default() };
     let unusable = |source| StartError::Storage { directory: options.data_dir.clone(), source };
-    directory::prepare(&options.data_dir).map_err(unusable)?;
-    let node = Arc::new(Node::start(config, components).await?);
+    directory::prepare(&options.data_dir).map_err(unusable).context(NODE_FAILED)?;
+    let node = Arc::new(Node::start(config, components).await.context(NODE_FAILED)?);
 
     let admin_has_tls = certificate.is_some();
     let admin_stop = CancellationToken::new();
@@ -95,18 +96,18 @@ async fn serve(settings: Settings, shutdown: CancellationToken) -> Result<(), Se
             std::future::pending::<()>().await;
         };
         tokio::select! {
-            served = &mut serving => served.map_err(ServerError::from),
+            served = &mut serving => served.context("nodes and gateways cannot be served"),
             () = ending => Ok(()),
             reason = node.stopped() => {
                 shutdown.cancel();
                 // The result of the gRPC server is ignored, because the reason why the node stopped is the error to
                 // report.
                 let _ = serving.await;
-                Err(ServerError::NodeStopped { node: banner.node, reason })
+                Err(anyhow!("node {} stopped: {reason}", banner.node))
             }
         }
     };
-    let closed = node.shutdown().await.map_err(ServerError::Close);
+    let closed = node.shutdown().await.context(CLOSE_FAILED);
     admin_stop.cancel();
     // An error of the metrics and probe server is ignored at shutdown, because it loses no data.
     let _ = admin.await;

@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
 use http::request::Parts;
 use roadstead_base::http_server::{IncomingRequest, RequestHandler};
 use roadstead_base::telemetry::Telemetry;
 use roadstead_node::{Node, Role, Status};
 
-use crate::startup::probes::{alive, plain};
+use crate::startup::probes::alive;
 
 /// Serves the health probes and the metrics of a node.
 pub(crate) struct Probes {
@@ -70,11 +70,11 @@ impl RequestHandler for Probes {
         match request.head.uri.path() {
             "/livez" => alive(),
             "/readyz" => match self.ready().await {
-                Ok(()) => plain(StatusCode::OK, "ready\n"),
-                Err(why) => plain(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {why}\n")),
+                Ok(()) => "ready\n".into_response(),
+                Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {why}\n")).into_response(),
             },
             "/metrics" => self.metrics(&request.head, request.client).await,
-            _ => plain(StatusCode::NOT_FOUND, "here are /livez, /readyz and /metrics\n"),
+            _ => (StatusCode::NOT_FOUND, "here are /livez, /readyz and /metrics\n").into_response(),
         }
     }
 }

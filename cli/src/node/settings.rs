@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use anyhow::{Result, bail};
 use clap::ArgAction;
 use roadstead_base::http_server::ServerCertificate;
 use roadstead_cli_common::text_forms::{HostPort, listen_address};
@@ -12,8 +13,8 @@ use roadstead_rpc::{Identity, ProcessRole};
 use serde::{Deserialize, Serialize};
 
 use crate::settings::log_format::LogFormat;
-use crate::settings::tls::{ClusterTlsOptions, ServerTlsFiles, TlsError};
-use crate::settings::{FileError, MetricsTokenError, metrics_token, write_options};
+use crate::settings::tls::{ClusterTlsOptions, NO_TLS, ServerTlsFiles};
+use crate::settings::{metrics_token, write_options};
 
 // Flags, variables and keys of the configuration file. `deploy/config/node.toml` shows every key.
 //
@@ -102,55 +103,34 @@ impl NodeOptions {
     }
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum SettingsError {
-    #[error(transparent)]
-    File(#[from] FileError),
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-    #[error(transparent)]
-    MetricsToken(#[from] MetricsTokenError),
-    #[error("this node has no number; set --node-id to a unique one for each node of the cluster: 1, 2, 3")]
-    NoNumber,
-    #[error("--data-dir is empty; set it to the directory for all data")]
-    NoDataDir,
-    #[error("--listen and --admin-listen are both {0}; set --admin-listen to another port, or to 0 for a free one")]
-    SameAddress(SocketAddr),
-    #[error(
-        "--listen {0} is an unspecified address; set --address HOST:PORT to the address at which other nodes reach this one"
-    )]
-    NoAddress(SocketAddr),
-    #[error("--address {0} is an unspecified address, to which other nodes cannot connect; set it to a specific one")]
-    Unspecified(HostPort),
-    #[error(
-        "--listen {0} is no loopback address, and there is no TLS: every client that connects to it could read and change \
-         everything; set --cluster-ca, --cluster-certificate and --cluster-key (`roadstead tls` creates the files), or --insecure in an isolated network"
-    )]
-    NoTls(SocketAddr),
-}
-
 /// Validates the options, and reads the files that they name.
-pub(crate) fn resolve(options: NodeOptions) -> Result<Settings, SettingsError> {
+pub(crate) fn resolve(options: NodeOptions) -> Result<Settings> {
     let identity = options.cluster_tls.identity(ProcessRole::Node)?;
     let certificate = options.server_tls().certificate()?;
     let metrics_token = metrics_token(options.metrics_token_file.as_deref())?;
     let NodeOptions { node_id, data_dir, listen, address, admin_listen, insecure, .. } = &options;
     if *node_id == 0 {
-        return Err(SettingsError::NoNumber);
+        bail!("this node has no number; set --node-id to a unique one for each node of the cluster: 1, 2, 3");
     }
     if data_dir.as_os_str().is_empty() {
-        return Err(SettingsError::NoDataDir);
+        bail!("--data-dir is empty; set it to the directory for all data");
     }
     if listen == admin_listen && listen.port() != 0 {
-        return Err(SettingsError::SameAddress(*listen));
+        bail!(
+            "--listen and --admin-listen are both {listen}; set --admin-listen to another port, or to 0 for a free one"
+        );
     }
     match address {
-        None if listen.ip().is_unspecified() => return Err(SettingsError::NoAddress(*listen)),
-        Some(address) if address.is_unspecified() => return Err(SettingsError::Unspecified(address.clone())),
+        None if listen.ip().is_unspecified() => bail!(
+            "--listen {listen} is an unspecified address; set --address HOST:PORT to the address at which other nodes reach this one"
+        ),
+        Some(address) if address.is_unspecified() => bail!(
+            "--address {address} is an unspecified address, to which other nodes cannot connect; set it to a specific one"
+        ),
         _ => {}
     }
     if identity.is_none() && !listen.ip().to_canonical().is_loopback() && !insecure {
-        return Err(SettingsError::NoTls(*listen));
+        bail!("--listen {listen} is no loopback address, and {NO_TLS}");
     }
     Ok(Settings { options, identity, certificate, metrics_token })
 }
@@ -169,7 +149,7 @@ mod tests {
 
     const EXAMPLE: &str = include_str!("../../../deploy/config/node.toml");
 
-    fn resolved(arguments: &[&str], file: &str) -> Result<Settings, SettingsError> {
+    fn resolved(arguments: &[&str], file: &str) -> Result<Settings> {
         resolve(merged(arguments, file)?)
     }
 

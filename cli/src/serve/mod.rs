@@ -12,12 +12,12 @@ use std::fmt;
 use std::io::{self, Write as _};
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow};
 use roadstead_cli_common::text_forms::DurationText;
-use roadstead_upstream::transport::reqwest_exchange::TransportError;
 use tokio_util::sync::CancellationToken;
 
-use crate::settings::{self, Overrides, PullOptions, RoleDefaults, SettingsError};
-use crate::startup::error::ServerError;
+use crate::settings::{self, Overrides, PullOptions, RoleDefaults};
+use crate::startup::error::CLOSE_FAILED;
 use crate::startup::http_clients::HttpClients;
 use crate::startup::listen::Listeners;
 use crate::startup::process;
@@ -30,14 +30,6 @@ use start::Started;
 // balancer needs time to notice.
 const DEFAULTS: RoleDefaults = RoleDefaults { data_dir: "./roadstead-data", drain_delay: DurationText(Duration::ZERO) };
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum PlanError {
-    #[error(transparent)]
-    Settings(#[from] SettingsError),
-    #[error(transparent)]
-    Transport(#[from] TransportError),
-}
-
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.settings.fmt(f)
@@ -49,18 +41,18 @@ pub(crate) fn plan(
     options: Overrides<PullOptions>,
     restore: Option<Wanted>,
     variable: impl Fn(&str) -> Option<OsString>,
-) -> Result<Plan, PlanError> {
-    let settings = settings::resolve(options.merge().map_err(SettingsError::from)?, DEFAULTS, &variable)?;
+) -> Result<Plan> {
+    let settings = settings::resolve(options.merge()?, DEFAULTS, &variable)?;
     let clients = HttpClients::new(&settings.transport)?;
     Ok(Plan { settings, restore, clients })
 }
 
 /// Serves until a signal ends it.
-pub(crate) fn run(plan: Plan) -> Result<(), ServerError> {
+pub(crate) fn run(plan: Plan) -> Result<()> {
     process::run("serve", plan.settings.options.log_format, |shutdown| serve(plan, shutdown))
 }
 
-async fn serve(plan: Plan, shutdown: CancellationToken) -> Result<(), ServerError> {
+async fn serve(plan: Plan, shutdown: CancellationToken) -> Result<()> {
     let listeners = Listeners::bind(&plan.settings).await?;
     let Started { node, gateway, banner, directory } = start::start(plan, &listeners, &shutdown).await?;
     // An error in printing the start-up banner is ignored: a closed standard output is no reason to stop the server.
@@ -75,11 +67,13 @@ async fn serve(plan: Plan, shutdown: CancellationToken) -> Result<(), ServerErro
             reason = node.stopped() => {
                 shutdown.cancel();
                 serving.await;
-                Err(ServerError::LocalNodeStopped(reason))
+                Err(anyhow!(
+                    "the metadata node stopped: {reason}; check the disk that the data directory is on, then start again"
+                ))
             }
         }
     };
-    let closed = node.shutdown().await.map_err(ServerError::Close);
+    let closed = node.shutdown().await.context(CLOSE_FAILED);
     drop(directory);
     tracing::info!("ended");
     served.and(closed)

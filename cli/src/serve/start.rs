@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use anyhow::{Context as _, Error, Result, bail};
 use roadstead_base::telemetry::Telemetry;
 use roadstead_gateway::{Components, Gateway};
 use roadstead_node::Node;
@@ -23,8 +24,8 @@ use crate::directory::{AdminToken, Directory, SecretKey, admin_token, secret_key
 use crate::settings::Settings;
 use crate::startup::banner::Banner;
 use crate::startup::certificate_reload::Certificates;
-use crate::startup::configure_or_warn::{Configured, configure};
-use crate::startup::error::ServerError;
+use crate::startup::configure_or_warn::{ConfigureError, Configured, configure};
+use crate::startup::error::{GATEWAY_FAILED, NODE_FAILED};
 use crate::startup::http_clients::HttpClients;
 use crate::startup::listen::Listeners;
 use crate::startup::replace_admin_token::put_admin_token;
@@ -49,7 +50,7 @@ pub(crate) struct Started {
     pub(crate) directory: Directory,
 }
 
-pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &CancellationToken) -> Result<Started, ServerError> {
+pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &CancellationToken) -> Result<Started> {
     let Plan { settings, restore, clients } = plan;
     let directory = Directory::open(&settings.data_dir)?.with_blobs()?;
     let telemetry = Telemetry::new()?.with_token(settings.metrics_token.clone());
@@ -64,19 +65,24 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
     let node_components = roadstead_node::Components { clock: clock.clone(), ..Default::default() };
     let meter = telemetry.meter();
     let id = node_config.node_id;
-    let node = Node::start(node_config, node_components).await?;
+    let node = Node::start(node_config, node_components).await.context(NODE_FAILED)?;
     Certificates::default().with_pulls(&settings, &clients).watch(telemetry.expiries(), stop.clone());
     if node.status().voters.iter().any(|voter| *voter != id) {
-        return Err(ServerError::Grown(directory.node()));
+        bail!(
+            "{} belongs to a cluster of several nodes; start `roadstead node` and `roadstead gateway`, and disable `serve`",
+            directory.node().display()
+        );
     }
     node.ready().await?;
     let meta = node.meta();
 
     // The disk may fill up after the node has started. Reads then fail with a timeout that does not mention the disk,
     // so the error is replaced by one that does.
-    let explained = |error: ServerError| if node.status().is_disk_full { node.disk_full().into() } else { error };
+    let explained = |error: Error| {
+        if node.status().is_disk_full { Error::new(node.disk_full()).context(NODE_FAILED) } else { error }
+    };
     let stored = meta.configuration(Consistency::Linearizable).await;
-    let stored = stored.map_err(|error| explained(ServerError::Configure(error.into())))?;
+    let stored = stored.map_err(|error| explained(ConfigureError::from(error).into()))?;
     let key = secret_key::obtain(&directory.secret_key(), settings.secret_key.as_ref(), &stored)?;
     // The blob store is opened before the initial configuration is stored, so that a start with a wrong bucket fails
     // without storing anything.
@@ -110,7 +116,7 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
         dialer: Dialer::new(None),
         certificate: settings.certificate.clone(),
     };
-    let gateway = Gateway::start(config, components).await?;
+    let gateway = Gateway::start(config, components).await.context(GATEWAY_FAILED)?;
     let gateway = gateway.with_web_interface(|backend| WebInterface::with_link(backend, link));
     banner.warnings.extend(restore_warning.into_iter().chain(gateway.check_owner().await));
     Ok(Started { node, gateway, banner, directory })
@@ -124,7 +130,7 @@ async fn store_configuration(
     key: &SecretKey,
     settings: &Settings,
     directory: &Directory,
-) -> Result<(Configured, AdminToken), ServerError> {
+) -> Result<(Configured, AdminToken)> {
     let mut configured = configure(meta, stored, settings, &key.keyring, settings.admin_token.as_ref()).await?;
     let token = admin_token::obtain(&directory.admin_token(), settings.admin_token.as_ref())?;
     configured.warnings.extend(token.warning.clone());

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
+use anyhow::{Context as _, Result, anyhow};
 use roadstead_base::config::OidcClient;
-use roadstead_proto::configuration::identity_provider::WebUrlError;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-use super::secret_reference::{SecretError, SecretReference, Variable};
+use super::secret_reference::{SecretReference, Variable};
 use super::storage_options::is_default;
 
 // Not a doc comment: clap would print it instead of the description of the command.
@@ -36,24 +36,18 @@ pub(crate) struct OidcOptions {
     client_secret: Option<IgnoredAny>,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum OidcError {
-    #[error("[oidc] needs both `issuer` and `client_id`; set them, or remove its other keys")]
-    Incomplete,
-    #[error("the issuer of [oidc] {0}; write it as the provider does in its ID tokens")]
-    Issuer(WebUrlError),
-    #[error(transparent)]
-    Secret(#[from] SecretError),
-}
-
 impl OidcOptions {
     /// Builds the OpenID Connect client settings, and reads the client secret. `None` if no option of `[oidc]` is set.
-    pub(super) fn client(&self, variable: Variable<'_>) -> Result<Option<OidcClient>, OidcError> {
+    pub(super) fn client(&self, variable: Variable<'_>) -> Result<Option<OidcClient>> {
         if is_default(self) {
             return Ok(None);
         }
         let id = self.client_id.clone().filter(|id| !id.is_empty());
-        let (issuer, id) = self.issuer.as_ref().zip(id).ok_or(OidcError::Incomplete)?;
+        let (issuer, id) = self
+            .issuer
+            .as_ref()
+            .zip(id)
+            .context("[oidc] needs both `issuer` and `client_id`; set them, or remove its other keys")?;
         let secret = SecretReference {
             table: "[oidc]",
             key: "client_secret",
@@ -61,7 +55,9 @@ impl OidcOptions {
             file: self.client_secret_file.as_deref(),
             env: self.client_secret_env.as_deref(),
         };
-        let issuer = issuer.parse().map_err(OidcError::Issuer)?;
+        let issuer = issuer
+            .parse()
+            .map_err(|error| anyhow!("the issuer of [oidc] {error}; write it as the provider does in its ID tokens"))?;
         Ok(Some(OidcClient { issuer, id, secret: secret.read(variable)?, scopes: self.scopes.clone() }))
     }
 }

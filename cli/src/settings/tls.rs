@@ -4,9 +4,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use roadstead_base::http_server::ServerCertificate;
 use roadstead_proto::configuration::secret::Secret;
-use roadstead_rpc::identity::CertificateError;
 use roadstead_rpc::{Identity, IdentityPem, ProcessRole};
 use rustls::RootCertStore;
 use rustls::client::WebPkiServerVerifier;
@@ -14,6 +14,10 @@ use rustls::client::danger::ServerCertVerifier as _;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use serde::{Deserialize, Serialize};
+
+/// Why an address of the cluster that other machines can reach is refused, and what to do about it.
+pub(crate) const NO_TLS: &str = "there is no TLS: every client that connects to it could read and change \
+    everything; set --cluster-ca, --cluster-certificate and --cluster-key (`roadstead tls` creates the files), or --insecure in an isolated network";
 
 // Certificates between nodes, gateways and administrators. Either all three files are named or none. `[cluster_tls]` in
 // the configuration file.
@@ -34,40 +38,21 @@ pub(crate) struct ClusterTlsOptions {
     pub(crate) key: Option<PathBuf>,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum TlsError {
-    /// Only one or two of the CA, the certificate and the key for TLS within the cluster are configured.
-    #[error(
-        "{missing} is missing; TLS in a cluster needs three files: --cluster-ca, --cluster-certificate and --cluster-key"
-    )]
-    Incomplete { missing: &'static str },
-    /// Only one of `--tls-certificate` and `--tls-key` is set.
-    #[error("{0} is missing; TLS for clients needs both --tls-certificate and --tls-key")]
-    IncompleteServer(&'static str),
-    #[error("cannot read {flag} from {}", path.display())]
-    Read { flag: &'static str, path: PathBuf, source: std::io::Error },
-    /// The file does not contain a certificate.
-    #[error("{flag}, {}, has no readable PEM certificate", path.display())]
-    NoCertificate { flag: &'static str, path: PathBuf },
-    /// The certificate is not valid for the role of this process: node, gateway or admin.
-    #[error(
-        "the certificate {} does not prove the role {role}: {reason}; create one with: roadstead tls issue --role {role}",
-        path.display()
-    )]
-    Unfit { path: PathBuf, role: ProcessRole, reason: String },
-    /// The TLS library rejects the certificate or the key, for example because they do not belong together.
-    #[error("the certificate cannot be used with its key")]
-    Certificate(#[from] CertificateError),
-}
-
 impl ClusterTlsOptions {
     /// Reads and validates the CA, the certificate and the key for TLS within the cluster. `None` if none of them is
     /// configured.
-    pub(crate) fn read(&self, role: ProcessRole) -> Result<Option<IdentityPem>, TlsError> {
+    pub(crate) fn read(&self, role: ProcessRole) -> Result<Option<IdentityPem>> {
         if *self == Self::default() {
             return Ok(None);
         }
-        let required = |path: &Option<PathBuf>, missing| path.clone().ok_or(TlsError::Incomplete { missing });
+        let required = |path: &Option<PathBuf>, missing| {
+            path.clone().ok_or_else(|| {
+                anyhow!(
+                    "{missing} is missing; TLS in a cluster needs three files: --cluster-ca, \
+                     --cluster-certificate and --cluster-key"
+                )
+            })
+        };
         let ca = required(&self.ca, "--cluster-ca")?;
         let certificate = required(&self.certificate, "--cluster-certificate")?;
         let pem = IdentityPem {
@@ -77,18 +62,20 @@ impl ClusterTlsOptions {
         };
         check_certificates("--cluster-ca", &ca, &pem.authority)?;
         check_certificates("--cluster-certificate", &certificate, &pem.certificate)?;
-        verify(&pem.authority, &pem.certificate, role).map_err(|reason| TlsError::Unfit {
-            path: certificate,
-            role,
-            reason,
+        verify(&pem.authority, &pem.certificate, role).map_err(|reason| {
+            anyhow!(
+                "the certificate {} does not prove the role {role}: {reason}; create one with: roadstead tls \
+                 issue --role {role}",
+                certificate.display()
+            )
         })?;
         Ok(Some(pem))
     }
 
     /// Loads the identity with which this process authenticates to other processes of the cluster by mutual TLS. `None`
     /// if no TLS file is configured.
-    pub(crate) fn identity(&self, role: ProcessRole) -> Result<Option<Identity>, TlsError> {
-        Ok(self.read(role)?.as_ref().map(Identity::new).transpose()?)
+    pub(crate) fn identity(&self, role: ProcessRole) -> Result<Option<Identity>> {
+        self.read(role)?.as_ref().map(Identity::new).transpose().context(UNUSABLE_KEY)
     }
 }
 
@@ -99,16 +86,21 @@ pub(crate) struct ServerTlsFiles {
     pub(crate) key: Option<PathBuf>,
 }
 
+/// The TLS library rejects the certificate or the key, for example because they do not belong together.
+const UNUSABLE_KEY: &str = "the certificate cannot be used with its key";
+
 pub(crate) type ServerPem = (String, Secret);
 
 impl ServerTlsFiles {
     /// Reads the files of `--tls-certificate` and `--tls-key`. `None` if neither is set.
-    pub(crate) fn read(&self) -> Result<Option<ServerPem>, TlsError> {
+    pub(crate) fn read(&self) -> Result<Option<ServerPem>> {
+        let incomplete =
+            |missing| anyhow!("{missing} is missing; TLS for clients needs both --tls-certificate and --tls-key");
         let (certificate, key) = match (&self.certificate, &self.key) {
             (None, None) => return Ok(None),
             (Some(certificate), Some(key)) => (certificate, key),
-            (None, Some(_)) => return Err(TlsError::IncompleteServer("--tls-certificate")),
-            (Some(_), None) => return Err(TlsError::IncompleteServer("--tls-key")),
+            (None, Some(_)) => return Err(incomplete("--tls-certificate")),
+            (Some(_), None) => return Err(incomplete("--tls-key")),
         };
         let pem = read("--tls-certificate", certificate)?;
         check_certificates("--tls-certificate", certificate, &pem)?;
@@ -116,20 +108,23 @@ impl ServerTlsFiles {
     }
 
     /// Loads the certificate that the HTTP listeners present to clients. `None` if TLS is not configured.
-    pub(crate) fn certificate(&self) -> Result<Option<ServerCertificate>, TlsError> {
-        Ok(self.read()?.map(|(certificate, key)| ServerCertificate::new(&certificate, &key)).transpose()?)
+    pub(crate) fn certificate(&self) -> Result<Option<ServerCertificate>> {
+        self.read()?
+            .map(|(certificate, key)| ServerCertificate::new(&certificate, &key))
+            .transpose()
+            .context(UNUSABLE_KEY)
     }
 }
 
-fn read(flag: &'static str, path: &Path) -> Result<String, TlsError> {
-    std::fs::read_to_string(path).map_err(|source| TlsError::Read { flag, path: path.to_owned(), source })
+fn read(flag: &'static str, path: &Path) -> Result<String> {
+    std::fs::read_to_string(path).with_context(|| format!("cannot read {flag} from {}", path.display()))
 }
 
-fn check_certificates(flag: &'static str, path: &Path, pem: &str) -> Result<(), TlsError> {
+fn check_certificates(flag: &'static str, path: &Path, pem: &str) -> Result<()> {
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
     match all {
         Ok(found) if !found.is_empty() => Ok(()),
-        _ => Err(TlsError::NoCertificate { flag, path: path.to_owned() }),
+        _ => bail!("{flag}, {}, has no readable PEM certificate", path.display()),
     }
 }
 

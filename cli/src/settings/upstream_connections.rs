@@ -3,10 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_upstream::transport::connection_settings::{
-    Certificates, ClientIdentity, ConnectionHost, ConnectionHostError, ConnectionSettings, HttpVersion,
-    OriginConnection, PemError,
+    Certificates, ClientIdentity, ConnectionHost, ConnectionSettings, HttpVersion, OriginConnection, PemError,
 };
 use serde::{Deserialize, Serialize};
 
@@ -43,55 +43,28 @@ enum Http {
     Http2,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ConnectionError {
-    #[error("host of [[upstream_connection]] number {number}: {source}")]
-    Host {
-        /// The position of the table among the `[[upstream_connection]]` tables of the file, starting at 1.
-        number: usize,
-        source: ConnectionHostError,
-    },
-    /// Two tables are for the same host.
-    #[error(
-        "two [[upstream_connection]] tables are for `{0}` (without a port, a table is for 443 and 80); merge them into one"
-    )]
-    Twice(ConnectionHost),
-    /// The table has no setting besides the host.
-    #[error("[[upstream_connection]] `{0}` sets nothing; add `ca`, `client_certificate` with `client_key`, or `http`")]
-    Nothing(ConnectionHost),
-    /// A client certificate without its key, or a key without its certificate.
-    #[error(
-        "[[upstream_connection]] `{host}` has {present} but no {missing}; set both, even if they name the same file"
-    )]
-    Half {
-        /// The `host` of the `[[upstream_connection]]` table that has the error.
-        host: ConnectionHost,
-        present: &'static str,
-        missing: &'static str,
-    },
-    #[error("cannot read {key} of [[upstream_connection]] `{host}` from {}", path.display())]
-    Read { host: ConnectionHost, key: &'static str, path: PathBuf, source: std::io::Error },
-    #[error("{key} of [[upstream_connection]] `{host}`, {}: {source}", path.display())]
-    Content { host: ConnectionHost, key: &'static str, path: PathBuf, source: PemError },
-}
-
 /// Validates the tables and reads the files that they name.
-pub(crate) fn read(tables: &[ConnectionTable]) -> Result<Vec<OriginConnection>, ConnectionError> {
+pub(crate) fn read(tables: &[ConnectionTable]) -> Result<Vec<OriginConnection>> {
     let mut connections: Vec<OriginConnection> = Vec::new();
     for (number, table) in (1..).zip(tables) {
-        let host = table.host.parse().map_err(|source| ConnectionError::Host { number, source })?;
+        let host = table.host.parse().with_context(|| format!("host of [[upstream_connection]] number {number}"))?;
         if connections.iter().any(|other| other.host.overlaps(&host)) {
-            return Err(ConnectionError::Twice(host));
+            bail!(
+                "two [[upstream_connection]] tables are for `{host}` (without a port, a table is for 443 and \
+                 80); merge them into one"
+            );
         }
         connections.push(read_one(host, table)?);
     }
     Ok(connections)
 }
 
-fn read_one(host: ConnectionHost, table: &ConnectionTable) -> Result<OriginConnection, ConnectionError> {
+fn read_one(host: ConnectionHost, table: &ConnectionTable) -> Result<OriginConnection> {
     let ConnectionTable { host: _, ca, client_certificate, client_key, client_certificate_groups, http } = table;
     if ca.is_none() && client_certificate.is_none() && client_key.is_none() && http.is_none() {
-        return Err(ConnectionError::Nothing(host));
+        bail!(
+            "[[upstream_connection]] `{host}` sets nothing; add `ca`, `client_certificate` with `client_key`, or `http`"
+        );
     }
     let authorities = match ca {
         None => None,
@@ -100,15 +73,16 @@ fn read_one(host: ConnectionHost, table: &ConnectionTable) -> Result<OriginConne
             Some(Certificates::from_pem(&pem).map_err(|error| unusable(&host, "ca", path, error))?)
         }
     };
+    let incomplete = |present, missing| {
+        anyhow!(
+            "[[upstream_connection]] `{host}` has {present} but no {missing}; set both, even if they name the same file"
+        )
+    };
     let identity = match (client_certificate, client_key) {
         (None, None) => None,
         (Some(certificate), Some(key)) => Some(read_identity(&host, certificate, key)?),
-        (Some(_), None) => {
-            return Err(ConnectionError::Half { host, present: "client_certificate", missing: "client_key" });
-        }
-        (None, Some(_)) => {
-            return Err(ConnectionError::Half { host, present: "client_key", missing: "client_certificate" });
-        }
+        (Some(_), None) => return Err(incomplete("client_certificate", "client_key")),
+        (None, Some(_)) => return Err(incomplete("client_key", "client_certificate")),
     };
     let http = match http {
         None | Some(Http::Auto) => HttpVersion::Auto,
@@ -119,7 +93,7 @@ fn read_one(host: ConnectionHost, table: &ConnectionTable) -> Result<OriginConne
     Ok(OriginConnection { host, groups, settings: ConnectionSettings { authorities, identity, http } })
 }
 
-fn read_identity(host: &ConnectionHost, certificate: &Path, key: &Path) -> Result<ClientIdentity, ConnectionError> {
+fn read_identity(host: &ConnectionHost, certificate: &Path, key: &Path) -> Result<ClientIdentity> {
     let chain = content(host, "client_certificate", certificate)?;
     let secret = content(host, "client_key", key)?;
     ClientIdentity::from_pem(&chain, &secret).map_err(|error| match error {
@@ -130,11 +104,11 @@ fn read_identity(host: &ConnectionHost, certificate: &Path, key: &Path) -> Resul
     })
 }
 
-fn content(host: &ConnectionHost, key: &'static str, path: &Path) -> Result<Vec<u8>, ConnectionError> {
-    let failed = |source| ConnectionError::Read { host: host.clone(), key, path: path.to_owned(), source };
-    std::fs::read(path).map_err(failed)
+fn content(host: &ConnectionHost, key: &'static str, path: &Path) -> Result<Vec<u8>> {
+    std::fs::read(path)
+        .with_context(|| format!("cannot read {key} of [[upstream_connection]] `{host}` from {}", path.display()))
 }
 
-fn unusable(host: &ConnectionHost, key: &'static str, path: &Path, source: PemError) -> ConnectionError {
-    ConnectionError::Content { host: host.clone(), key, path: path.to_owned(), source }
+fn unusable(host: &ConnectionHost, key: &'static str, path: &Path, source: PemError) -> anyhow::Error {
+    anyhow!(source).context(format!("{key} of [[upstream_connection]] `{host}`, {}", path.display()))
 }

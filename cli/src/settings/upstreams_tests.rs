@@ -6,12 +6,12 @@ use super::*;
 const SECOND: Duration = Duration::from_secs(1);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-fn flags(texts: &[&str]) -> Result<Vec<InitialUpstream>, UpstreamError> {
+fn flags(texts: &[&str]) -> Result<Vec<InitialUpstream>> {
     let tables: Vec<UpstreamTable> = texts.iter().map(|text| text.parse().unwrap()).collect();
     resolve(&tables, DAY, &|_| None)
 }
 
-fn in_file(text: &str) -> Result<InitialUpstream, UpstreamError> {
+fn in_file(text: &str) -> Result<InitialUpstream> {
     let table: UpstreamTable = toml::from_str(&format!("name = 'hub'\nurl = 'https://hub.example'\n{text}")).unwrap();
     let variable = |name: &str| (name == "HUB_PASSWORD").then(|| "hunter2".into());
     Ok(resolve(&[table], DAY, &variable)?.remove(0))

@@ -12,7 +12,7 @@ const KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1
 const DEFAULTS: RoleDefaults = RoleDefaults { data_dir: "./roadstead-data", drain_delay: DurationText(Duration::ZERO) };
 
 /// Settings with the defaults of `roadstead serve`.
-fn settings(arguments: &[&str], file: &str) -> Result<Settings, SettingsError> {
+fn settings(arguments: &[&str], file: &str) -> Result<Settings> {
     resolve(merged(arguments, file)?, DEFAULTS, &|_| None)
 }
 
@@ -25,7 +25,7 @@ fn refused(arguments: &[&str], file: &str) -> String {
     settings(arguments, file).unwrap_err().to_string()
 }
 
-fn with_variable(name: &'static str, value: &'static str) -> Result<Settings, SettingsError> {
+fn with_variable(name: &'static str, value: &'static str) -> Result<Settings> {
     resolve(PullOptions::default(), DEFAULTS, &|variable| (variable == name).then(|| value.into()))
 }
 

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use anyhow::{Context as _, Result, bail};
 use opentelemetry::metrics::Meter;
 use roadstead_base::secrets::encryption::Keyring;
 use roadstead_proto::configuration::registry::RegionId;
@@ -16,19 +17,6 @@ use roadstead_storage::open::{Opened, open_for_reading};
 use super::default_blob_memory::default_blob_memory;
 use crate::directory::Directory;
 use crate::settings::Settings;
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum BlobsError {
-    #[error("the stored blobs cannot be opened")]
-    Storage(#[from] roadstead_storage::open::OpenError),
-    /// Redirects to the bucket are enabled, but the object store does not accept signed URLs, so every redirected
-    /// client would fail.
-    #[error(
-        "[storage.redirect] is enabled, but the object store rejected a signed URL; set mode = \"never\", or use credentials that can \
-         sign URLs"
-    )]
-    NoSignedUrls,
-}
 
 /// Derives the keys with which the checksums of stored blobs are computed. These checksums are keyed hashes. The keys
 /// are derived from the cluster's secret key, so all regions get the same ones.
@@ -53,7 +41,7 @@ pub(crate) async fn open(
     own: &RegionId,
     keyring: &Keyring,
     meter: &Meter,
-) -> Result<(Opened, HashMap<RegionId, Arc<dyn BlobStore>>), BlobsError> {
+) -> Result<(Opened, HashMap<RegionId, Arc<dyn BlobStore>>)> {
     let keys = &checksum_keys(keyring);
     let mut config = roadstead_storage::config::Config {
         memory_bytes: settings.options.blob_memory.map_or_else(default_blob_memory, |size| size.0),
@@ -68,13 +56,17 @@ pub(crate) async fn open(
     // The memory for read buffers is at least an eighth of the in-memory blob cache. A machine with more memory usually
     // has a faster network, and serves more reads at once.
     config.reader_bytes = config.reader_bytes.max(config.memory_bytes / 8);
-    let opened = roadstead_storage::open(&config, keys, meter).await?;
+    let failed = "the stored blobs cannot be opened";
+    let opened = roadstead_storage::open(&config, keys, meter).await.context(failed)?;
     if settings.storage.redirects.is_some() && signs_no_urls(&opened) {
-        return Err(BlobsError::NoSignedUrls);
+        bail!(
+            "[storage.redirect] is enabled, but the object store rejected a signed URL; set mode = \"never\", or use credentials that can \
+             sign URLs"
+        );
     }
     let mut regions = HashMap::new();
     for (region, bucket) in settings.storage.regions.iter().filter(|(region, _)| *region != own) {
-        regions.insert(region.clone(), open_for_reading(bucket, keys, meter)?);
+        regions.insert(region.clone(), open_for_reading(bucket, keys, meter).context(failed)?);
     }
     Ok((opened, regions))
 }

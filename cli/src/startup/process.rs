@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use anyhow::{Context as _, Result};
 use roadstead_base::telemetry::trace_sampling_and_export::TraceExport;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio_util::sync::CancellationToken;
 
-use super::error::ServerError;
 use super::signals;
 use crate::settings::log_format::LogFormat;
 
@@ -31,19 +31,20 @@ fn disable_huge_pages() {
 
 /// Sets up logging and the tokio runtime, and then runs a server until it ends. The closure `role` starts that server.
 /// The first SIGTERM or SIGINT cancels the `CancellationToken` that is passed to `role`.
-pub(crate) fn run<F: Future<Output = Result<(), ServerError>>>(
+pub(crate) fn run<F: Future<Output = Result<()>>>(
     name: &'static str,
     log_format: LogFormat,
     role: impl FnOnce(CancellationToken) -> F,
-) -> Result<(), ServerError> {
+) -> Result<()> {
     roadstead_base::telemetry::init_tracing(log_format.into());
     raise_open_files();
     disable_huge_pages();
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let refused = "the process cannot be set up";
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context(refused)?;
     let traces = runtime.block_on(async { TraceExport::start(name) })?;
     let ended = runtime.block_on(async {
         let shutdown = CancellationToken::new();
-        signals::watch(shutdown.clone())?;
+        signals::watch(shutdown.clone()).context(refused)?;
         role(shutdown).await
     });
     traces.inspect(|traces| traces.end());

@@ -1,23 +1,24 @@
 //! Downloads a backup of the metadata for `cluster restore`, and restores one for `serve --restore`.
 
 use std::fs::File;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use anyhow::{Context as _, Result, bail};
 use roadstead_base::secrets::encryption::Keyring;
 use roadstead_cli_common::exit::progress;
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_storage::config::{Backend, Cloud};
-use roadstead_storage::error::StorageError;
 use roadstead_storage::object::{Backup, BackupName, ClusterObjects};
-use roadstead_storage::open::{OpenError, open_backups};
+use roadstead_storage::open::open_backups;
 use roadstead_upkeep::backups::{self, BackupError};
 
 use super::blob_stores::checksum_keys;
-use crate::directory::{Directory, SecretKeyError, secret_key};
+use crate::directory::{Directory, SecretKey, secret_key};
 use crate::settings::{SECRET_KEY_VARIABLE, Settings};
+
+pub(crate) const UNWRITABLE: &str = "cannot write to the data directory";
 
 /// Which metadata backup to restore: the newest, or the one with a given name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,28 +33,6 @@ impl FromStr for Wanted {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         if text == "newest" { Ok(Self::Newest) } else { text.parse().map(Self::Named) }
     }
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum RestoreError {
-    #[error("a restore needs the secret key of the backup: write it to {}, or set {SECRET_KEY_VARIABLE}", .0.display())]
-    NoKey(PathBuf),
-    #[error(transparent)]
-    Key(#[from] SecretKeyError),
-    #[error(transparent)]
-    Open(#[from] OpenError),
-    #[error("cannot list the backups in {store}")]
-    List { store: String, source: Box<StorageError> },
-    #[error("{0} has no backup: check the bucket and its prefix")]
-    NoBackup(String),
-    #[error("there is no backup {wanted}; these exist: {existing}")]
-    NotFound { wanted: BackupName, existing: String },
-    #[error("cannot read the backup {name}")]
-    Backup { name: BackupName, source: Box<BackupError> },
-    #[error("cannot write to the data directory")]
-    Directory(#[source] io::Error),
-    #[error(transparent)]
-    Node(#[from] roadstead_node::RestoreError),
 }
 
 /// An object store or directory with backups, and the secret key that decrypts them.
@@ -73,9 +52,13 @@ impl Source {
         directory: PathBuf,
         key: Option<&Secret>,
         key_file: PathBuf,
-    ) -> Result<Self, RestoreError> {
-        let key = secret_key::read(&key_file, key)?;
-        let keyring = key.ok_or(RestoreError::NoKey(key_file))?.keyring;
+    ) -> Result<Self> {
+        let Some(SecretKey { keyring, .. }) = secret_key::read(&key_file, key)? else {
+            bail!(
+                "a restore needs the secret key of the backup: write it to {}, or set {SECRET_KEY_VARIABLE}",
+                key_file.display()
+            );
+        };
         let name = bucket.as_ref().map_or_else(|| directory.display().to_string(), Cloud::to_string);
         let backend = bucket.map_or(Backend::Local { path: directory }, |bucket| Backend::Cloud(Box::new(bucket)));
         Ok(Self { name, store: open_backups(&backend, &checksum_keys(&keyring))?, keyring })
@@ -101,29 +84,25 @@ impl Source {
 
     /// Downloads and decrypts a backup into an unnamed temporary file in `directory`. Returns the file and the name of
     /// the backup.
-    pub(crate) async fn download(&self, wanted: Wanted, directory: &Path) -> Result<(File, BackupName), RestoreError> {
-        let mut all = self
-            .store
-            .backups()
-            .await
-            .map_err(|source| RestoreError::List { store: self.name.clone(), source: source.into() })?;
+    pub(crate) async fn download(&self, wanted: Wanted, directory: &Path) -> Result<(File, BackupName)> {
+        let mut all = self.store.backups().await.context(format!("cannot list the backups in {}", self.name))?;
         all.retain(|backup| backup.is_complete());
         let existing = all.iter().map(|backup| backup.name.to_string()).collect::<Vec<_>>().join(", ");
         let backup = match wanted {
-            _ if all.is_empty() => return Err(RestoreError::NoBackup(self.name.clone())),
+            _ if all.is_empty() => bail!("{} has no backup: check the bucket and its prefix", self.name),
             Wanted::Newest => self.newest(&all).await,
             Wanted::Named(wanted) => {
                 let found = all.iter().find(|backup| backup.name == wanted);
-                found.ok_or_else(|| RestoreError::NotFound { wanted, existing: existing.clone() })?
+                found.context(format!("there is no backup {wanted}; these exist: {existing}"))?
             }
         };
         progress(format_args!("backups in {}: {existing}", self.name));
-        let mut file = tempfile::tempfile_in(directory).map_err(RestoreError::Directory)?;
+        let mut file = tempfile::tempfile_in(directory).context(UNWRITABLE)?;
         let name = backup.name;
         for part in &backup.parts {
             progress(format_args!("reading the backup {name}, part {} of {}", part.number + 1, backup.parts.len()));
             let read = backups::read_part(&self.store, &self.keyring, *part, &mut file).await;
-            read.map_err(|source| RestoreError::Backup { name, source: source.into() })?;
+            read.context(format!("cannot read the backup {name}"))?;
         }
         Ok((file, name))
     }
@@ -136,8 +115,8 @@ pub(crate) async fn restore_if_new(
     settings: &Settings,
     directory: &Directory,
     node: &roadstead_node::Config,
-) -> Result<Option<String>, RestoreError> {
-    if !roadstead_node::is_unused(&node.data_dir).map_err(RestoreError::Directory)? {
+) -> Result<Option<String>> {
+    if !roadstead_node::is_unused(&node.data_dir).context(UNWRITABLE)? {
         let path = node.data_dir.display();
         return Ok(Some(format!(
             "--restore has no effect, because {path} has metadata: remove the flag, or move that folder away to restore"

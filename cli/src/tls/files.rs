@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use anyhow::{Error, Result, anyhow, bail};
 use roadstead_cli_common::private_file;
 use roadstead_proto::configuration::secret::Secret;
 
@@ -14,24 +15,6 @@ pub(super) const AUTHORITY: &str = "ca";
 /// A folder with an authority and the certificates that it has signed.
 #[derive(Debug, Clone)]
 pub(crate) struct Files(PathBuf);
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum FilesError {
-    /// The folder already contains an authority.
-    #[error(
-        "{} already exists and is not overwritten, because its certificates would become invalid; use it, or set another --dir",
-        .0.display()
-    )]
-    Authority(PathBuf),
-    /// A certificate of this name exists already.
-    #[error("{} already exists and is not overwritten; set another --name, or move the file", .0.display())]
-    Issued(PathBuf),
-    /// The folder contains no authority.
-    #[error("there is no authority in {}: {} is missing; create an authority with `roadstead tls init`, or set --dir", folder.display(), missing.display())]
-    NoAuthority { folder: PathBuf, missing: PathBuf },
-    #[error("cannot read or write {}", path.display())]
-    Io { path: PathBuf, source: io::Error },
-}
 
 impl Files {
     pub(crate) fn new(folder: PathBuf) -> Self {
@@ -61,7 +44,7 @@ impl Files {
     }
 
     /// Fails if a certificate or a key of this name exists.
-    pub(crate) fn ensure_missing(&self, name: &str) -> Result<(), FilesError> {
+    pub(crate) fn ensure_missing(&self, name: &str) -> Result<()> {
         match [self.key(name), self.certificate(name)].into_iter().find(|path| path.exists()) {
             Some(path) => Err(exists(name, path)),
             None => Ok(()),
@@ -69,35 +52,50 @@ impl Files {
     }
 
     /// Creates the folder, and writes the authority.
-    pub(crate) fn write_authority(&self, certificate: &str, key: &Secret) -> Result<(), FilesError> {
-        prepare(&self.0).map_err(|source| FilesError::Io { path: self.0.clone(), source })?;
+    pub(crate) fn write_authority(&self, certificate: &str, key: &Secret) -> Result<()> {
+        prepare(&self.0).map_err(|source| unusable(&self.0, source))?;
         self.write(AUTHORITY, certificate, key)
     }
 
     /// Writes a certificate and its key. The key is written first, so that a crash never leaves a certificate that
     /// looks usable but has no key.
-    pub(crate) fn write(&self, name: &str, certificate: &str, key: &Secret) -> Result<(), FilesError> {
-        let failed = |path, source: io::Error| match source.kind() {
+    pub(crate) fn write(&self, name: &str, certificate: &str, key: &Secret) -> Result<()> {
+        let failed = |path: PathBuf, source: io::Error| match source.kind() {
             io::ErrorKind::AlreadyExists => exists(name, path),
-            _ => FilesError::Io { path, source },
+            _ => unusable(&path, source),
         };
         private_file::create(&self.key(name), key).map_err(|source| failed(self.key(name), source))?;
         let path = self.certificate(name);
         private_file::create_public(&path, certificate).map_err(|source| failed(path, source))
     }
 
-    pub(crate) fn read_authority(&self) -> Result<(String, Secret), FilesError> {
+    pub(crate) fn read_authority(&self) -> Result<(String, Secret)> {
         let read = |path: PathBuf| match fs::read_to_string(&path) {
             Ok(text) => Ok(text),
             Err(source) if source.kind() == io::ErrorKind::NotFound => {
-                Err(FilesError::NoAuthority { folder: self.0.clone(), missing: path })
+                bail!(
+                    "there is no authority in {}: {} is missing; create an authority with `roadstead tls init`, or set --dir",
+                    self.0.display(),
+                    path.display()
+                )
             }
-            Err(source) => Err(FilesError::Io { path, source }),
+            Err(source) => Err(unusable(&path, source)),
         };
         Ok((read(self.authority())?, read(self.authority_key()).map(Secret::new)?))
     }
 }
 
-fn exists(name: &str, path: PathBuf) -> FilesError {
-    if name == AUTHORITY { FilesError::Authority(path) } else { FilesError::Issued(path) }
+fn exists(name: &str, path: PathBuf) -> Error {
+    if name == AUTHORITY {
+        anyhow!(
+            "{} already exists and is not overwritten, because its certificates would become invalid; use it, or set another --dir",
+            path.display()
+        )
+    } else {
+        anyhow!("{} already exists and is not overwritten; set another --name, or move the file", path.display())
+    }
+}
+
+fn unusable(path: &Path, source: io::Error) -> Error {
+    Error::new(source).context(format!("cannot read or write {}", path.display()))
 }

@@ -8,8 +8,9 @@ mod flags;
 
 use std::time::Duration;
 
-use authority::{Authority, AuthorityError, Subject, Validity};
-use files::{AUTHORITY, Files, FilesError};
+use anyhow::{Result, bail};
+use authority::{Authority, Subject, Validity};
+use files::{AUTHORITY, Files};
 use flags::Command;
 use roadstead_cli_common::text_forms::DurationText;
 use roadstead_proto::text::shell_word;
@@ -24,45 +25,18 @@ const VALID_MIN: Duration = Duration::from_hours(1);
 /// Maximum of `--valid`: a hundred years.
 const VALID_MAX: Duration = Duration::from_hours(36_500 * 24);
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum PlanError {
-    /// The validity is out of range.
-    #[error("--valid is {0}; it must be between {min} and {max}", min = DurationText(VALID_MIN), max = DurationText(VALID_MAX))]
-    Valid(DurationText),
-    /// The name cannot be a file name.
-    #[error(
-        "--name `{0}` cannot be used; use 1 to 64 letters, digits, `-`, `_` and `.`, starting with a letter or digit, but not `ca`"
-    )]
-    Name(String),
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum TlsError {
-    #[error(transparent)]
-    Output(#[from] roadstead_cli_common::exit::OutputError),
-    #[error(transparent)]
-    Files(#[from] FilesError),
-    #[error(transparent)]
-    Authority(#[from] AuthorityError),
-    /// The authority's certificate does not belong to its key, or has expired.
-    #[error(
-        "a certificate signed with {} is not valid under {}: {reason}; the two files belong to different authorities, or the \
-         authority has expired",
-        files.authority_key().display(), files.authority().display()
-    )]
-    Mismatch { files: Files, reason: String },
-}
-
 /// Validates the command.
-pub(crate) fn plan(Flags { command }: Flags) -> Result<Command, PlanError> {
+pub(crate) fn plan(Flags { command }: Flags) -> Result<Command> {
     if let Command::Issue { name: Some(name), .. } = &command
         && !is_name(name)
     {
-        return Err(PlanError::Name(name.clone()));
+        bail!(
+            "--name `{name}` cannot be used; use 1 to 64 letters, digits, `-`, `_` and `.`, starting with a letter or digit, but not `ca`"
+        );
     }
     let (Command::Init { valid, .. } | Command::Issue { valid, .. }) = &command;
     if !(VALID_MIN..=VALID_MAX).contains(&valid.0) {
-        return Err(PlanError::Valid(*valid));
+        bail!("--valid is {valid}; it must be between {} and {}", DurationText(VALID_MIN), DurationText(VALID_MAX));
     }
     Ok(command)
 }
@@ -74,7 +48,7 @@ fn is_name(name: &str) -> bool {
 }
 
 /// Creates the files, and prints their paths and the next step.
-pub(crate) fn run(command: Command) -> Result<(), TlsError> {
+pub(crate) fn run(command: Command) -> Result<()> {
     let output = match command {
         Command::Init { dir, valid } => init(Files::new(dir), valid.0)?,
         Command::Issue { role, name, dir, valid } => {
@@ -84,7 +58,7 @@ pub(crate) fn run(command: Command) -> Result<(), TlsError> {
     Ok(roadstead_cli_common::exit::print(&output)?)
 }
 
-fn init(files: Files, valid: Duration) -> Result<String, TlsError> {
+fn init(files: Files, valid: Duration) -> Result<String> {
     files.ensure_missing(AUTHORITY)?;
     let authority = Authority::new()?;
     files.write_authority(&authority.certificate(Validity::from_now(valid))?, &authority.key())?;
@@ -102,7 +76,7 @@ fn init(files: Files, valid: Duration) -> Result<String, TlsError> {
     ))
 }
 
-fn issue(files: Files, role: ProcessRole, name: String, valid: Duration) -> Result<String, TlsError> {
+fn issue(files: Files, role: ProcessRole, name: String, valid: Duration) -> Result<String> {
     files.ensure_missing(&name)?;
     let (certificate, key) = files.read_authority()?;
     let subject = Subject { roles: vec![role], name: name.clone(), validity: Validity::from_now(valid) };
@@ -110,7 +84,12 @@ fn issue(files: Files, role: ProcessRole, name: String, valid: Duration) -> Resu
     // The new certificate is verified against the authority's certificate before anything is written. This fails if
     // `ca.key` and `ca.pem` do not belong together, or if the authority has expired.
     if let Err(reason) = verify(&certificate, &issued.certificate, role) {
-        return Err(TlsError::Mismatch { files, reason });
+        bail!(
+            "a certificate signed with {} is not valid under {}: {reason}; the two files belong to different authorities, or the \
+             authority has expired",
+            files.authority_key().display(),
+            files.authority().display()
+        );
     }
     files.write(&name, &issued.certificate, &issued.key)?;
     Ok(format!(

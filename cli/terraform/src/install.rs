@@ -4,20 +4,21 @@ use std::env::consts::{ARCH, OS};
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
+use anyhow::{Context as _, Result};
 use roadstead_cli_common::exit::print;
 use tempfile::NamedTempFile;
 
 use crate::hcl::requirements;
-use crate::{PROGRAM, ProviderError, SOURCE};
+use crate::{PROGRAM, SOURCE};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-pub(super) fn run(mirror: Option<PathBuf>) -> Result<(), ProviderError> {
+pub(super) fn run(mirror: Option<PathBuf>) -> Result<()> {
     let of_user = || env::home_dir().map(|home| home.join(".terraform.d/plugins"));
-    let mirror = mirror.or_else(of_user).ok_or(ProviderError::NoHome)?;
+    let mirror = mirror.or_else(of_user).context("there is no home directory; set HOME, or name a directory")?;
     let directory = mirror.join(SOURCE).join(VERSION).join(platform());
     let path = directory.join(format!("{PROGRAM}_v{VERSION}"));
-    copy_program(&directory, &path).map_err(|source| ProviderError::Install { path: path.clone(), source })?;
+    copy_program(&directory, &path).with_context(|| format!("cannot install the provider as {}", path.display()))?;
     let next = "Add this to your Terraform code, and run `terraform init`:";
     Ok(print(&format_args!("Installed {}\n\n{next}\n\n{}", path.display(), requirements()))?)
 }

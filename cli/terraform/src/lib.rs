@@ -20,11 +20,10 @@ mod schema;
 mod state;
 mod values;
 
-use std::io;
 use std::path::PathBuf;
 
+use anyhow::Result;
 pub use failure::Failure;
-use roadstead_cli_common::exit::OutputError;
 
 /// The start of the file name under which Terraform looks for the provider. The program acts as the provider if it is
 /// started with such a name.
@@ -51,27 +50,7 @@ pub enum Command {
     Serve,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub enum ProviderError {
-    #[error("there is no home directory; set HOME, or name a directory")]
-    NoHome,
-    #[error("cannot install the provider as {}", path.display())]
-    Install { path: PathBuf, source: io::Error },
-    #[error("this is the Terraform provider of Roadstead, and only Terraform starts it; run `terraform init`")]
-    NotStartedByTerraform,
-    #[error("cannot listen on a socket in {}; set TMPDIR to a directory with a short path", directory.display())]
-    Socket { directory: PathBuf, source: io::Error },
-    #[error("cannot create a certificate")]
-    Certificate(#[from] rcgen::Error),
-    #[error("cannot set up TLS")]
-    Tls(#[from] rustls::Error),
-    #[error("cannot start the provider")]
-    Process(#[from] io::Error),
-    #[error(transparent)]
-    Unprinted(#[from] OutputError),
-}
-
-pub fn run(command: Command) -> Result<(), ProviderError> {
+pub fn run(command: Command) -> Result<()> {
     match command {
         Command::Install { directory } => install::run(directory),
         Command::Serve => plugin_server::run(),

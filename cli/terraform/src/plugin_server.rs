@@ -12,6 +12,7 @@ use std::os::unix::process::parent_id;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context as _, Result};
 use axum::Router;
 use axum::extract::Request;
 use axum::routing::{MethodRouter, post};
@@ -32,25 +33,31 @@ use tonic::Status;
 use tonic::server::Grpc;
 use tonic_prost::ProstCodec;
 
-use crate::ProviderError;
 use crate::provider::Provider;
 
 /// The variable that Terraform sets for its providers.
 const STARTED_BY_TERRAFORM: &str = "TF_PLUGIN_MAGIC_COOKIE";
 const SOCKET: &str = "socket";
 
-pub(super) fn run() -> Result<(), ProviderError> {
-    env::var_os(STARTED_BY_TERRAFORM).ok_or(ProviderError::NotStartedByTerraform)?;
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(serve())
+const START_FAILED: &str = "cannot start the provider";
+
+pub(super) fn run() -> Result<()> {
+    env::var_os(STARTED_BY_TERRAFORM)
+        .context("this is the Terraform provider of Roadstead, and only Terraform starts it; run `terraform init`")?;
+    tokio::runtime::Builder::new_current_thread().enable_all().build().context(START_FAILED)?.block_on(serve())
 }
 
-async fn serve() -> Result<(), ProviderError> {
+async fn serve() -> Result<()> {
     // SIGINT is ignored. Ctrl-C reaches the provider too, but Terraform waits for the running changes so that it can
     // record them in its state.
-    let _ignored = signal(SignalKind::interrupt())?;
+    let _ignored = signal(SignalKind::interrupt()).context(START_FAILED)?;
     let terraform = parent_id();
-    let (directory, listener) =
-        listen().map_err(|source| ProviderError::Socket { directory: env::temp_dir(), source })?;
+    let (directory, listener) = listen().with_context(|| {
+        format!(
+            "cannot listen on a socket in {}; set TMPDIR to a directory with a short path",
+            env::temp_dir().display()
+        )
+    })?;
     let (certificate, tls) = tls()?;
     let stopped = CancellationToken::new();
     let router = router(&Arc::new(Provider::default()), stopped.clone());
@@ -58,7 +65,9 @@ async fn serve() -> Result<(), ProviderError> {
     print(&format_args!("1|6|unix|{}|grpc|{}\n", socket.display(), STANDARD_NO_PAD.encode(certificate)))?;
     loop {
         tokio::select! {
-            accepted = listener.accept() => { tokio::spawn(connection(accepted?.0, tls.clone(), router.clone())); }
+            accepted = listener.accept() => {
+                tokio::spawn(connection(accepted.context(START_FAILED)?.0, tls.clone(), router.clone()));
+            }
             () = stopped.cancelled() => return Ok(()),
             // If Terraform is killed, it sends no shutdown request. The provider notices that its parent process has
             // changed, and exits.
@@ -73,14 +82,15 @@ fn listen() -> std::io::Result<(tempfile::TempDir, UnixListener)> {
     Ok((directory, listener))
 }
 
-fn tls() -> Result<(CertificateDer<'static>, TlsAcceptor), ProviderError> {
-    let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
+fn tls() -> Result<(CertificateDer<'static>, TlsAcceptor)> {
+    let generated =
+        rcgen::generate_simple_self_signed(["localhost".to_owned()]).context("cannot create a certificate")?;
     let certificate = generated.cert.der().clone();
     let key = PrivatePkcs8KeyDer::from(generated.signing_key.serialize_der());
     let mut config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()?
-        .with_no_client_auth()
-        .with_single_cert(vec![certificate.clone()], key.into())?;
+        .with_safe_default_protocol_versions()
+        .and_then(|builder| builder.with_no_client_auth().with_single_cert(vec![certificate.clone()], key.into()))
+        .context("cannot set up TLS")?;
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok((certificate, Arc::new(config).into()))
 }

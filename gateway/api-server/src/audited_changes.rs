@@ -6,6 +6,7 @@ use roadstead_proto::configuration::registry::{GroupId, RegionId, RegistryId, Up
 use roadstead_proto::configuration::rule::{Effect, Rule};
 use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
 use roadstead_proto::configuration::upstream::Origin;
+use roadstead_proto::configuration::verdict::VerdictKind;
 use roadstead_proto::image_reference::with_reference;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
@@ -89,7 +90,23 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
     let created = outcome.and_then(created_id);
     match command {
         Command::CreateGroup(path) => change("group.create", created, Some(path.as_str()), created.map(GroupId)),
-        Command::ChangeRules { group, .. } => change("group.update", Some(group.0), None, Some(*group)),
+        Command::ChangeRules { group, .. } | Command::ChangeTeams { group, .. } => {
+            change("group.update", Some(group.0), None, Some(*group))
+        }
+        Command::ChangeVerdicts { group, add, remove } => {
+            let action = match add.first().map(|verdict| verdict.kind) {
+                Some(VerdictKind::Recalled) => "digest.recall",
+                Some(_) => "digest.release",
+                None => "digest.undo",
+            };
+            let digests: Vec<_> = add.iter().map(|verdict| &verdict.digest).chain(remove).collect();
+            let more = if digests.len() > 1 { format!(" and {} more", digests.len() - 1) } else { String::new() };
+            let reason = add.first().and_then(|verdict| verdict.reason.as_ref());
+            let reason =
+                reason.map(|text| FieldChange { field: "reason".to_owned(), old: None, new: Some(text.to_string()) });
+            let name = digests.first().map(|first| format!("{first}{more}"));
+            AuditedChange { values: Some(Vec::from_iter(reason)), ..change(action, None, name.as_deref(), *group) }
+        }
         Command::DeleteGroup(id) => change("group.delete", Some(id.0), None, Some(*id)),
         Command::ReleasePrefix(prefix) => change("prefix.release", None, Some(prefix.as_str()), None),
         Command::CreateRegistry(create) => {

@@ -139,7 +139,11 @@ fn settings(change: &AuditedChange, all: &Configuration) -> Option<Value> {
     Some(match change.object.kind.as_str() {
         "group" => {
             let group = all.groups.iter().find(|group| Some(group.id.0) == id)?;
-            json!({ "name": group.path, "rules": texts(&group.rules.to_vec()) })
+            let teams = api::Teams::from(group)
+                .teams
+                .into_iter()
+                .map(|(name, members)| format!("{name} = {}", members.join(" ")));
+            json!({ "name": group.path, "rules": texts(&group.rules.to_vec()), "teams": teams.collect::<Value>() })
         }
         "link" => json!({ "upstreams": lookup_order(all, all.registry(RegistryId(change.related.last()?.id?))?) }),
         "registry" => registry_settings(all, all.registry(RegistryId(id?))?),

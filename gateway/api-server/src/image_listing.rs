@@ -11,7 +11,6 @@ use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::time::Timestamp;
 
 use crate::adoption::weeks::AccountPulls;
-use roadstead_proto::configuration::team::team;
 
 /// The maximum number of images in one listing.
 const IMAGES_MAX: usize = 100_000;
@@ -94,7 +93,7 @@ impl ImageListing {
     }
 
     /// Adds the pulls of one account to their image. Must be called after all stored objects were added.
-    pub(super) fn add_pulls(&mut self, AccountPulls { image, account, counts, .. }: &AccountPulls) {
+    pub(super) fn add_pulls(&mut self, AccountPulls { image, counts, .. }: &AccountPulls, team: String) {
         self.rows_read += 1;
         let key = (image.repository.clone(), image.upstream);
         if let Some(listed) = self.images.get_mut(&key) {
@@ -108,7 +107,7 @@ impl ImageListing {
         let ImagePulls { tags, teams, .. } = self.pulls.entry(key).or_default();
         let before = tags.len() + teams.len();
         let of_tag = image.tag.clone().map(|tag| tags.entry(tag).or_default());
-        for sum in of_tag.into_iter().chain([teams.entry(team(account).to_owned()).or_default()]) {
+        for sum in of_tag.into_iter().chain([teams.entry(team).or_default()]) {
             *sum = sum.saturating_add(counts.pulls);
         }
         self.pull_rows += tags.len() + teams.len() - before;

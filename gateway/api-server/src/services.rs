@@ -90,6 +90,7 @@ pub struct AccessServices {
 
 /// The services for the handlers that report what is cached and what was pulled.
 pub struct ReportServices {
+    pub session: Arc<Session>,
     pub statistics: Arc<Statistics>,
     pub audit_reader: Arc<AuditReader>,
     pub stories: Arc<StoryLog>,

@@ -1,5 +1,6 @@
 //! Applies the rules of a group to the manifest that a candidate has: a denial refuses it, a *pin* answers the tag with
-//! a fixed digest, and a *cooldown* withholds a new digest until it has been known for some time.
+//! a fixed digest, and a *cooldown* withholds a new digest until it has been known for some time. A recalled or withdrawn
+//! digest is never served, and its tag falls back to an older one.
 //!
 //! [`ImageRules::choose`] makes the decision. This module supplies the history of the tag, and fetches the selected
 //! manifest. A tag without a pin is resolved as it would be without rules, so that its history stays current.
@@ -17,6 +18,7 @@ use roadstead_proto::image::tag_history::{DigestTags, SeenDigest};
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::trace;
 
+use crate::confirm_held_digest::Confirmations;
 use crate::fetch::error::FetchError;
 use crate::fetch::record::Recorder;
 use crate::history_for_cooldowns::CooldownHistory;
@@ -26,14 +28,15 @@ pub struct PinsAndCooldowns {
     pub resolver: Arc<Resolver>,
     pub recorder: Arc<Recorder>,
     pub history: CooldownHistory,
+    pub confirmations: Arc<Confirmations>,
 }
 
 /// The manifest for a client.
 #[derive(Debug)]
 pub struct Served {
     pub resolved: Resolved,
-    /// Whether a rule selected this manifest instead of the tag's current manifest at the upstream. The rule either
-    /// pins the tag, or withholds images that are too new.
+    /// Whether a rule selected this manifest although the tag may have had a newer one. The rule either pins the tag, or
+    /// withholds images that are too new.
     pub is_selected: bool,
     /// A message that tells the client how a rule has affected the pull. It is set if a rule pins the tag to a digest,
     /// or if an image is served although it is younger than a rule's minimum age.
@@ -44,8 +47,11 @@ pub struct Served {
 
 impl Served {
     fn new(resolved: Resolved, choice: Option<Choice<'_>>) -> Self {
-        let current = resolved.history.as_ref().and_then(|history| history.first());
-        let is_selected = choice.is_some_and(|choice| current.is_none_or(|current| current.digest != choice.digest));
+        // After the upstream has rolled the tag back, the newest digest is the second one.
+        let recent = resolved.history.iter().flat_map(|history| history.iter().take(2));
+        let (current, newest) = (recent.clone().next(), recent.rev().max_by_key(|seen| seen.first_seen_at));
+        let is_selected =
+            choice.is_some_and(|choice| current != newest || current.is_none_or(|one| one.digest != choice.digest));
         Self { resolved, is_selected, notice: choice.and_then(|choice| choice.notice()).cloned(), previous: None }
     }
 }
@@ -60,6 +66,11 @@ fn may_be_take_over(candidates: &Candidates, own: &ImageRules, tag: &Tag, histor
         }
 }
 
+/// Whether the choice is the first digest of a tag that may have taken its name over, and has not been confirmed since.
+fn is_doubtful_first(candidates: &Candidates, choice: Option<Choice<'_>>) -> bool {
+    choice.is_some_and(|choice| choice.is_unconfirmed_first) && candidates.rules().nth(1).is_some()
+}
+
 /// Under a signature tag, only an index passes without a check of its content. Its manifests are checked when a client
 /// requests them.
 fn is_judged_by_tag(tag: &Tag, resolved: &Resolved) -> bool {
@@ -69,7 +80,7 @@ fn is_judged_by_tag(tag: &Tag, resolved: &Resolved) -> bool {
 /// Decides about a manifest that is requested by digest or by a signature tag. Signatures are never held, unless the
 /// tag of an image leads to them. Those of cosign have the configuration of an image, and count only with their tag.
 fn check<'a>(rules: &'a ImageRules, resolved: &Resolved, tags: &DigestTags) -> Result<Option<&'a Notice>, Held<'a>> {
-    let seen = SeenDigest { digest: resolved.manifest.digest, first_seen_at: resolved.manifest.created_at };
+    let seen = SeenDigest::new(resolved.manifest.digest, resolved.manifest.created_at);
     let bytes = &resolved.manifest.bytes;
     let is_signature = tags.tags.iter().all(|one| one.tag.is_none())
         && manifest::is_statement(bytes)
@@ -82,20 +93,26 @@ impl PinsAndCooldowns {
     pub fn in_memory(&self, candidates: &Candidates, candidate: &Candidate) -> Option<Served> {
         let (permit, reference) = (&candidate.permit, candidate.reference.as_ref()?);
         if let Some(pin) = candidate.pin() {
-            return Some(Served::new(self.resolver.digests.in_memory(permit, &pin.digest)?, Some(pin)));
+            return Some(Served::new(self.resolver.digests.in_memory(permit, &pin.digest)?, Some(pin.into())));
         }
         let mut choice = None;
         let resolved = match reference {
             Reference::Digest(digest) => self.resolver.digests.in_memory(permit, digest)?,
             Reference::Tag(tag) => self.resolver.tags.in_memory(permit, tag, |upstream, cached| {
                 let Some(rules) = candidate.rules_at(upstream) else { return Some(cached.digest) };
-                let is_new = may_be_take_over(candidates, rules, tag, &cached.history)
+                choice = rules.choose(tag, &cached.history, &[]).ok().filter(|_| rules.denial(Some(tag)).is_none())?;
+                let is_new = (may_be_take_over(candidates, rules, tag, &cached.history)
+                    || is_doubtful_first(candidates, choice))
                     && !self.history.is_original(candidates, &permit.entry(upstream, reference.clone()));
-                choice =
-                    rules.choose(tag, &cached.history).ok().filter(|_| !is_new && rules.denial(Some(tag)).is_none())?;
+                if is_new || choice.is_some_and(|choice| choice.is_unconfirmed) {
+                    return None;
+                }
                 Some(choice.map_or(cached.digest, |choice| choice.digest))
             })?,
         };
+        if candidate.blocking(resolved.upstream, resolved.manifest.digest).is_some() {
+            return None;
+        }
         let Some(rules) =
             candidate.rules_at(resolved.upstream).filter(|rules| rules.may_hold(resolved.manifest.created_at))
         else {
@@ -112,8 +129,28 @@ impl PinsAndCooldowns {
         Some(Served { notice, ..Served::new(resolved, None) })
     }
 
-    /// Applies the rules to `current`, the result of looking up [`Candidate::manifest`].
+    /// Applies the rules and verdicts to `current`, the result of looking up [`Candidate::manifest`].
     pub async fn select(
+        &self,
+        candidates: &Candidates,
+        candidate: &Candidate,
+        current: ResolveResult,
+    ) -> Result<Served, ServeError> {
+        // A recall is the better answer even if the upstream has deleted the digest, or is down.
+        let requested = candidate.reference.as_ref().and_then(Reference::digest);
+        if let Some((view, digest)) = candidate.permit.registry().upstreams.first().zip(requested)
+            && let Some(denial) = candidate.blocking(view.upstream.id, *digest).filter(|_| current.is_err())
+        {
+            return Err(denial.into());
+        }
+        let served = self.select_by_rules(candidates, candidate, current).await?;
+        let source = served.previous.as_deref().unwrap_or(candidate);
+        source
+            .blocking(served.resolved.upstream, served.resolved.manifest.digest)
+            .map_or(Ok(served), |denial| Err(denial.into()))
+    }
+
+    async fn select_by_rules(
         &self,
         candidates: &Candidates,
         candidate: &Candidate,
@@ -128,7 +165,11 @@ impl PinsAndCooldowns {
         if let Some(denial) = candidate.denial_at(upstream) {
             return Err(denial.into());
         }
-        let rules = candidate.rules_at(upstream).filter(|_| candidates.rules().any(ImageRules::has_cooldown));
+        let pin = pin.map(Choice::from);
+        let is_blocked = |rules: &ImageRules| rules.blocking(current.manifest.digest).is_some();
+        let rules = candidate
+            .rules_at(upstream)
+            .filter(|own| is_blocked(own) || candidates.rules().any(ImageRules::has_cooldown));
         let Some((rules, reference)) = rules.zip(candidate.manifest()) else { return Ok(Served::new(current, pin)) };
         // The client's next request may reach another gateway, which must know how the client got this manifest.
         let entry = candidate.permit.entry(upstream, reference);
@@ -138,6 +179,20 @@ impl PinsAndCooldowns {
             _ if pin.is_some() => Ok(Served::new(current, pin)),
             Some(tag) if is_judged_by_tag(tag, &current) => {
                 let history = current.history.as_deref().unwrap_or_default();
+                let choice = rules.choose(tag, history, &[]).ok().flatten();
+                if let Some((choice, view)) = choice.zip(candidate.permit.registry().upstream(upstream))
+                    && is_doubtful_first(candidates, Some(choice))
+                    && let Some(previous) = Box::pin(self.history.previous(candidates, &entry, history)).await
+                    && !Box::pin(self.confirmations.confirm(&candidate.permit, view, tag, choice.digest)).await
+                    && previous
+                        .permit
+                        .registry()
+                        .upstreams
+                        .iter()
+                        .all(|view| previous.denial_at(view.upstream.id).is_none())
+                {
+                    return Box::pin(self.keep_previous(previous)).await;
+                }
                 match Box::pin(self.previous(candidates, rules, &entry, history)).await {
                     Some((previous, held)) => match Box::pin(self.keep_previous(previous)).await {
                         Err(ServeError::Fetch(FetchError::NotFound)) => Err(held.into()),
@@ -177,14 +232,13 @@ impl PinsAndCooldowns {
         let current = self.resolver.manifest(&previous.permit, &reference).await?;
         let served = match previous.rules_at(current.upstream).zip(reference.tag()) {
             Some((rules, tag)) => self.select_of_tag(&previous, rules, tag, current).await?,
-            None => Served::new(current, previous.pin()),
+            None => Served::new(current, previous.pin().map(Choice::from)),
         };
         Ok(Served { previous: Some(Box::new(previous)), ..served })
     }
 
-    /// Selects the manifest for a tag by the rules. If the selected digest is gone from both the cache and the
-    /// upstream, an older digest of the tag is tried. A digest that is younger than the rule's minimum age is never
-    /// used as that substitute.
+    /// Selects the manifest for a tag by the rules. If the selected digest is unconfirmed, or is gone from both the cache
+    /// and the upstream, the next acceptable digest is tried.
     async fn select_of_tag(
         &self,
         candidate: &Candidate,
@@ -192,20 +246,23 @@ impl PinsAndCooldowns {
         tag: &Tag,
         current: Resolved,
     ) -> Result<Served, ServeError> {
-        let mut history = current.history.as_deref().unwrap_or_default().to_vec();
-        let mut has_passed = false;
+        let history = current.history.clone().unwrap_or_default();
+        let mut unavailable = Vec::new();
         loop {
             let choice =
-                match rules.choose(tag, &history).map_err(|held| Denial::of_cooldown(held, current.upstream))? {
-                    Some(Choice { digest, rule, is_young: true }) if has_passed => {
-                        let seen = history.iter().find(|seen| seen.digest == digest);
-                        let until = seen.and_then(|seen| rules.end_of_hold(rule, seen)).unwrap_or(rules.now());
-                        return Err(Denial::of_cooldown(Held { rule, until }, current.upstream).into());
-                    }
-                    Some(choice) if choice.digest != current.manifest.digest => choice,
-                    choice => return Ok(Served::new(current, choice)),
-                };
-            trace::step(|| steps::chosen(choice.rule, choice.digest));
+                rules.choose(tag, &history, &unavailable).map_err(|why| Denial::of_choice(why, current.upstream))?;
+            let Some(choice) = choice else { return Ok(Served::new(current, None)) };
+            if let Some(view) = candidate.permit.registry().upstream(current.upstream).filter(|_| choice.is_unconfirmed)
+                && !self.confirmations.confirm(&candidate.permit, view, tag, choice.digest).await
+            {
+                trace::step(|| steps::held_is_unconfirmed(choice.digest));
+                unavailable.push(choice.digest);
+                continue;
+            }
+            if choice.digest == current.manifest.digest {
+                return Ok(Served::new(current, Some(choice)));
+            }
+            trace::step(|| steps::chosen(choice.reason(), choice.digest));
             match self.resolver.manifest(&candidate.permit, &Reference::Digest(choice.digest)).await {
                 Ok(selected) => {
                     let is_stale = matches!(current.status, CacheStatus::Stale { .. });
@@ -216,10 +273,7 @@ impl PinsAndCooldowns {
                         Some(choice),
                     ));
                 }
-                Err(FetchError::NotFound) => {
-                    history.retain(|seen| seen.digest != choice.digest);
-                    has_passed = true;
-                }
+                Err(FetchError::NotFound) => unavailable.push(choice.digest),
                 Err(error) => return Err(error.into()),
             }
         }

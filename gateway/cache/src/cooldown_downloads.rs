@@ -1,8 +1,8 @@
 //! Downloads the newer images of a tag in the background, while a cooldown rule (a minimum age for images) still gives
 //! clients an older one.
 //!
-//! Such an image is then cached when its cooldown ends, even if the upstream is down by then or has deleted it. This
-//! adds little traffic, because the image would be downloaded at that time anyway.
+//! Such an image is then cached when its cooldown ends. This adds little traffic, because the image would be downloaded
+//! at that time anyway. If the tag has moved on from a held image or is gone, the upstream is asked whether it has deleted that.
 //!
 //! If a rule pins a tag to a digest, pulls do not ask the upstream for the tag. The tag is looked up here instead, so
 //! that a newer image is noticed and its cooldown begins.
@@ -10,8 +10,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_access::authorization::Permit;
+use roadstead_access::authorization::{Candidate, Permit};
 use roadstead_api::Platform;
+use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::headers::loop_detection;
 use roadstead_base::limits::concurrency::{ClientKey, ConcurrencyLimits};
 use roadstead_base::memory::ttl_cache::Remembered;
@@ -61,7 +62,8 @@ impl HeldImages {
 
     /// Called after a rule has chosen the manifest `served` for `tag`. Looks for newer images of the tag and downloads
     /// them in the background. Returns without waiting.
-    pub fn served(&self, permit: &Permit, tag: &Reference, served: &Resolved) {
+    pub fn served(&self, candidate: &Candidate, tag: &Reference, served: &Resolved) {
+        let permit = &candidate.permit;
         let history = served.history.as_deref().unwrap_or_default();
         let entry = permit.entry(served.upstream, Reference::Digest(served.manifest.digest));
         let key = (entry, history.first().map(|newest| newest.digest));
@@ -85,21 +87,37 @@ impl HeldImages {
             return;
         }
         let held = history.iter().map(|seen| seen.digest).take_while(|digest| *digest != served.manifest.digest);
-        let held: Vec<Digest> = held.collect();
-        if held.is_empty() || self.warm_up.client.is_rate_budget_low(view) {
+        let held: Vec<Digest> = held.filter(|digest| candidate.blocking(served.upstream, *digest).is_none()).collect();
+        // The upstream has rolled the tag back from this digest. It is not downloaded, but may have been deleted.
+        let abandoned = history.get(1).filter(|_| held.is_empty()).filter(|seen| {
+            let rules = candidate.rules_at(served.upstream).filter(|rules| rules.blocking(seen.digest).is_none());
+            rules.and_then(|rules| rules.end_of_hold(rules.cooldown(tag.tag()?)?, seen)).is_some()
+        });
+        let abandoned = abandoned.map(|seen| seen.digest);
+        if (held.is_empty() && abandoned.is_none()) || self.warm_up.client.is_rate_budget_low(view) {
             return;
         }
         let permit = permit.at(view).for_client(ClientKey::Background, None);
         let warm_up = Arc::clone(&self.warm_up);
         let started = self.started.clone();
         let running = self.running.clone();
-        let served = served.manifest.clone();
+        let is_stale = matches!(served.status, CacheStatus::Stale { .. });
+        let (served, view, tag) = (served.manifest.clone(), Arc::clone(view), tag.tag().cloned());
         tokio::spawn(loop_detection::carried(async move {
             let _slots = (place, running.take(&permit.group()).await);
+            if let Some((tag, digest)) = tag.as_ref().zip(abandoned) {
+                warm_up.pins_and_cooldowns.confirmations.confirm(&permit, &view, tag, digest).await;
+                return;
+            }
             let platforms = platforms_in_use(&warm_up, &permit, &served).await;
             // The oldest withheld image is downloaded first, because it will be the first to become old enough to be
             // served.
             for digest in held.into_iter().rev() {
+                if let Some(tag) = tag.as_ref().filter(|_| is_stale || key.1 != Some(digest))
+                    && !warm_up.pins_and_cooldowns.confirmations.confirm(&permit, &view, tag, digest).await
+                {
+                    continue;
+                }
                 if let Err(error) = warm_up.held_image(&permit, digest, &platforms).await {
                     warn!(repository = %permit.repository(), %digest, error = error.detail(), "an image that a cooldown holds cannot be downloaded ahead");
                     started.insert(key.clone(), (), FAILED_DOWNLOAD_PAUSE);

@@ -5,6 +5,7 @@
 
 pub mod apply_pins_and_cooldowns;
 pub mod cluster;
+pub mod confirm_held_digest;
 pub mod cooldown_downloads;
 pub mod fetch;
 pub mod history_for_cooldowns;

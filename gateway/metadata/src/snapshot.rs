@@ -10,13 +10,16 @@ use roadstead_proto::configuration::prefix::Prefix;
 use roadstead_proto::configuration::registry::{
     ClaimRuleId, Group, GroupId, Registry, RegistryId, TokenId, UpstreamId,
 };
-use roadstead_proto::configuration::rule::{GroupRules, UpstreamPolicy};
+use roadstead_proto::configuration::rule::{ClientRules, GroupRules, UpstreamPolicy};
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::configuration::team::Teams;
 use roadstead_proto::configuration::token::{Token, TokenHash};
 use roadstead_proto::configuration::upstream::{Credentials, SourceId, Upstream};
+use roadstead_proto::configuration::verdict::Verdicts;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::image::namespace::{HUB, Namespace};
+use roadstead_proto::time::Timestamp;
 use tracing::warn;
 
 use super::signing_keys::SigningKeys;
@@ -97,6 +100,8 @@ pub struct RegistryView {
     pub has_rules: bool,
     /// The rules and pins of the registry's group.
     pub rules: GroupRules,
+    teams: Teams,
+    pub verdicts: Verdicts,
     /// For each host that clients can name, such as `docker.io`, a view with the upstreams that stand for it. The
     /// group's own upstreams come first. Empty in reduced views.
     pub hosts: HashMap<String, Arc<RegistryView>, SeededHasher>,
@@ -161,8 +166,18 @@ impl RegistryView {
         }
         let has_rules = upstreams.iter().any(|view| view.has_rules());
         let registry = Arc::new(registry);
-        let hosts = HashMap::default();
-        let whole = Self { registry, label, upstreams, is_narrowed: false, has_rules, rules, hosts, searches: None };
+        let whole = Self {
+            registry,
+            label,
+            upstreams,
+            is_narrowed: false,
+            has_rules,
+            rules,
+            teams: Teams::default(),
+            verdicts: Verdicts::default(),
+            hosts: HashMap::default(),
+            searches: None,
+        };
         let hosts = by_host.into_iter().map(|(host, upstreams)| (host, whole.narrowed(upstreams))).collect();
         let search = |with_hub: bool| {
             let is_asked =
@@ -170,6 +185,12 @@ impl RegistryView {
             Arc::new(whole.with_upstreams(whole.upstreams.iter().filter(is_asked).cloned().collect()))
         };
         Self { hosts, searches: Some([search(true), search(false)]), ..whole }
+    }
+
+    /// The rules, pins and verdicts for a client. `account` is called only if a rule names teams.
+    pub fn rules_for(&self, account: impl FnOnce() -> String, now: Timestamp) -> ClientRules {
+        ClientRules::new(&self.rules, &self.teams, &self.registry.name, account, now)
+            .with_verdicts(self.verdicts.clone())
     }
 
     /// The upstreams that are asked in order for a name without a host: all that are not `host_only`. Docker Hub is
@@ -209,6 +230,8 @@ impl RegistryView {
             has_rules: upstreams.iter().any(|view| view.has_rules()),
             upstreams,
             rules: GroupRules::default(),
+            teams: Teams::default(),
+            verdicts: Verdicts::default(),
             hosts: HashMap::default(),
             searches: None,
         }
@@ -260,13 +283,18 @@ impl Snapshot {
                 linked.push(if registry.group == view.upstream.group { Arc::clone(view) } else { of_other_group() });
             }
         }
+        let verdicts_of = Verdicts::by_group(configuration.verdicts);
         Self {
             revision: configuration.revision,
             registries: registries
                 .into_iter()
                 .map(|(id, (registry, linked))| {
-                    let rules = groups.get(&registry.group).map(|group| group.rules.clone()).unwrap_or_default();
-                    (id, Arc::new(RegistryView::new(registry, Arc::clone(&registry_labels[&id.0]), linked, rules)))
+                    let group = groups.get(&registry.group);
+                    let (rules, teams) =
+                        group.map(|group| (group.rules.clone(), group.teams.clone())).unwrap_or_default();
+                    let verdicts = verdicts_of(registry.group);
+                    let view = RegistryView::new(registry, Arc::clone(&registry_labels[&id.0]), linked, rules);
+                    (id, Arc::new(RegistryView { teams, verdicts, ..view }))
                 })
                 .collect(),
             prefixes: configuration.prefixes.into_iter().map(|claim| (claim.prefix, claim.registry)).collect(),

@@ -75,6 +75,7 @@ pub(super) fn api_services(services: &Services) -> api::Services {
             gitlab_change: tokio::sync::Mutex::default(),
         }),
         reports: Arc::new(api::ReportServices {
+            session: Arc::clone(&services.fetch.session),
             statistics: Arc::clone(&services.statistics),
             audit_reader: Arc::clone(&services.audit_reader),
             stories: Arc::clone(&services.stories),

@@ -131,6 +131,9 @@ fn fleet_reporter(services: &Services) -> FleetReporter {
         disk: services.fetch.disk.clone(),
         identity: dialer.identity().cloned(),
         failures: Arc::clone(&services.failures),
+        snapshots: Arc::clone(&services.fetch.snapshots),
+        statistics: Arc::clone(&services.statistics),
+        reported: 0.into(),
     }
 }
 

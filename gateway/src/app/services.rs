@@ -15,6 +15,7 @@ use roadstead_cache::apply_pins_and_cooldowns::PinsAndCooldowns;
 use roadstead_cache::cluster::confirm_own_clock::ClockCheck;
 use roadstead_cache::cluster::keep_alive_reports::stagger;
 use roadstead_cache::cluster::session::Session;
+use roadstead_cache::confirm_held_digest::Confirmations;
 use roadstead_cache::fetch::blobs::Blobs;
 use roadstead_cache::fetch::manifests::ManifestMemory;
 use roadstead_cache::fetch::other_regions::Regions;
@@ -115,6 +116,13 @@ impl Services {
                 resolver: Arc::clone(&resolver),
                 recorder: Arc::clone(&fetch.recorder),
                 history: CooldownHistory::new(Arc::clone(&meta), Arc::clone(&fetch.metadata), Arc::clone(&fetch.clock)),
+                confirmations: Arc::new(Confirmations::new(
+                    Arc::clone(&fetch.client),
+                    Arc::clone(&meta),
+                    Arc::clone(&fetch.metadata),
+                    Arc::clone(&fetch.clock),
+                    config.timeouts.stale,
+                )),
             }),
             clock: Arc::clone(&fetch.clock),
             resolver: Arc::clone(&resolver),

@@ -42,7 +42,7 @@ impl ManifestResponder {
         let candidate = previous.as_deref().unwrap_or(candidate);
         let (permit, reference) = (&candidate.permit, candidate.reference.as_ref().ok_or(FetchError::NotFound)?);
         if is_selected {
-            self.held.served(permit, reference, &resolved);
+            self.held.served(candidate, reference, &resolved);
         }
         let entry = permit.entry(resolved.upstream, reference.clone());
         let digest = entry.reference.digest().copied();

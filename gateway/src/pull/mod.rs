@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 
 use axum::response::Response;
 use http::{HeaderName, HeaderValue};
+use roadstead_base::headers::content_headers::DOCKER_CONTENT_DIGEST;
 use roadstead_base::http_server::Authentication;
 use tracing::{Instrument as _, info_span};
 
@@ -166,7 +167,7 @@ impl Puller {
         Ok(response)
     }
 
-    /// Tries the candidates. If the configuration changes meanwhile, the client may have lost its access, or a rule may
+    /// Tries the candidates. If the configuration changes meanwhile, the client may have lost its access, or a rule or recall may
     /// be new. An answer that the new candidates would not give is dropped, and they are tried once.
     async fn answer_after_waiting(
         &self,
@@ -181,7 +182,16 @@ impl Puller {
             return answer;
         }
         let renewed = self.authorizer.authorize(pull, request).await.1.map_err(|error| Box::new((error, None)))?;
-        if answer.as_ref().map_or(true, |response| renewed.includes(used, response.upstream)) {
+        let is_valid = |response: &PullResponse| {
+            let digest = response
+                .response
+                .headers()
+                .get(DOCKER_CONTENT_DIGEST)
+                .and_then(|value| value.to_str().ok()?.parse().ok());
+            renewed.includes(used, response.upstream)
+                && digest.is_none_or(|digest| renewed.rules().all(|rules| rules.blocking(digest).is_none()))
+        };
+        if answer.as_ref().map_or(true, is_valid) {
             return answer;
         }
         drop(answer);

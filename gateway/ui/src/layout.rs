@@ -17,7 +17,7 @@ use crate::error::Result;
 const MENU: [(&str, &[&str]); 7] = [
     ("Overview", &[""]),
     ("Registries", &["registries", "upstreams"]),
-    ("Images", &["images"]),
+    ("Images", &["images", "who"]),
     ("Adoption", &["adoption"]),
     ("Cluster", &["cluster"]),
     ("Audit log", &["audit"]),

@@ -1,11 +1,11 @@
 //! Fetches one object: resumes it after interruptions and verifies it.
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use reqwest::{Client, Response, StatusCode};
 use ring::digest::{Context, SHA256, SHA512};
+use roadstead_synthetic::content::render;
 
 use super::name::ImageName;
 use super::session::{ClientKind, Session, accept, no_answer};
@@ -147,14 +147,8 @@ impl Transfer<'_> {
         if self.size.is_some_and(|size| size != offset) {
             return Err(PullError::WrongSize { kind: self.kind });
         }
-        if let Some(hash) = hash {
-            let mut hex = String::from(":");
-            for byte in hash.finish().as_ref() {
-                write!(hex, "{byte:02x}").expect("a string takes any text");
-            }
-            if !self.reference.ends_with(&hex) {
-                return Err(PullError::WrongDigest { kind: self.kind, expected: self.reference.to_owned() });
-            }
+        if hash.is_some_and(|hash| !self.reference.ends_with(&render("", hash.finish()))) {
+            return Err(PullError::WrongDigest { kind: self.kind, expected: self.reference.to_owned() });
         }
         Ok(content)
     }

@@ -151,7 +151,8 @@ pub fn digest_of(bytes: &[u8]) -> String {
     render("sha256", digest::digest(&SHA256, bytes))
 }
 
-fn render(algorithm: &str, hash: digest::Digest) -> String {
+/// Formats a hash as `<algorithm>:<hex>`.
+pub fn render(algorithm: &str, hash: digest::Digest) -> String {
     let mut text = format!("{algorithm}:");
     for byte in hash.as_ref() {
         write!(text, "{byte:02x}").expect("writing to a string cannot fail");

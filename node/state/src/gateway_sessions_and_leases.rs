@@ -12,6 +12,7 @@ use roadstead_proto::metadata::fleet::Registration;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::row::{Lease, Session};
+use roadstead_proto::records::statistics::LostGateway;
 use roadstead_proto::wire::Record;
 
 use crate::rows::{load, store};
@@ -26,7 +27,10 @@ pub(super) fn open_session(context: &mut Context<'_>, registration: &Registratio
         .filter(|(_, session)| session.gateway == gateway.0)
         .map(|(id, _)| id)
         .collect();
-    end_sessions(context, &previous)?;
+    expire_sessions(context, &previous)?;
+    if let Some(lost) = load::<LostGateway>(context.rows, Table::LostGateways, gateway.0.as_bytes())? {
+        store(context.rows, Table::LostGateways, gateway.0.as_bytes(), &LostGateway { is_back: true, ..lost })?;
+    }
     let session = Session {
         gateway: gateway.0.clone(),
         region: region.clone(),
@@ -36,6 +40,16 @@ pub(super) fn open_session(context: &mut Context<'_>, registration: &Registratio
     };
     store(context.rows, Table::Sessions, &id_key(id.0), &session)?;
     Ok(Outcome::SessionOpened(id))
+}
+
+pub(super) fn expire_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> Result<Outcome, ApplyError> {
+    for id in ids {
+        if let Some(Session { gateway, .. }) = load(context.rows, Table::Sessions, &id_key(id.0))? {
+            let lost = LostGateway { gateway, at: context.counters.now.0, is_back: false };
+            store(context.rows, Table::LostGateways, lost.gateway.as_bytes(), &lost)?;
+        }
+    }
+    end_sessions(context, ids)
 }
 
 pub(super) fn end_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> Result<Outcome, ApplyError> {

@@ -41,7 +41,7 @@ use table::{Table, id_key};
 
 use crate::configuration::{
     cleanup_settings_and_schedule, first_start, groups, identity_providers, links, prefixes, registries,
-    rules_and_pins, signing_keys, tokens, upstreams,
+    rules_and_pins, signing_keys, tokens, upstreams, verdicts,
 };
 
 /// What a command needs while it is applied: the metadata tables, its raft log index (revision), and the counters with
@@ -163,6 +163,9 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::ChangeRules { group, rules, unpinned, if_rules } => {
             rules_and_pins::change(context, *group, rules, unpinned, if_rules)
         }
+        Command::ChangeTeams { group, teams } => groups::change_teams(context, *group, teams),
+        Command::ChangeVerdicts { group, add, remove } => verdicts::change(context, *group, add, remove),
+        Command::ConfirmDigest { tag, digest } => cache::tags_and_routes::confirm_digest(context, tag, *digest),
         Command::CreateRegistry(create) => registries::create(context, create),
         Command::UpdateRegistry(update) => registries::update(context, update),
         Command::DeleteRegistry(id) => registries::delete(context, *id),
@@ -219,6 +222,7 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         }
         Command::OpenSession(registration) => gateway_sessions_and_leases::open_session(context, registration),
         Command::EndSessions(ids) => gateway_sessions_and_leases::end_sessions(context, ids),
+        Command::ExpireSessions(ids) => gateway_sessions_and_leases::expire_sessions(context, ids),
         Command::Acquire(request) => gateway_sessions_and_leases::acquire(context, request),
         Command::Release { key, token } => gateway_sessions_and_leases::release(context, key, *token),
         Command::Complete(completion) => cache::entries::complete(context, completion),

@@ -17,6 +17,10 @@ pub fn run(rows: &dyn Rows, query: &Query, revision: Revision) -> Result<QueryRe
             QueryResponse::TagEntry(read::tag_entry(rows, *upstream, repository, tag)?)
         }
         Query::DigestTags(query) => QueryResponse::DigestTags(read::digest_tags(rows, query)?),
+        Query::Images { group, digests } => {
+            QueryResponse::Images(read::related_manifests::images(rows, *group, digests)?)
+        }
+        Query::Pullers(query) => QueryResponse::Pullers(read::pullers::search(rows, query)?),
         Query::FetchedFrom { upstream, repository } => {
             let prefix = table::repository_prefix(*upstream, repository);
             let has_any = |table| Ok::<_, RowsError>(!rows.scan(table, &prefix, None, 1)?.is_empty());

@@ -14,12 +14,14 @@ use std::time::Duration;
 use roadstead_proto::cache::entry::{EntryRef, Route, TagEntry, TagKey, Usage};
 use roadstead_proto::configuration::registry::{Link, UpstreamId};
 use roadstead_proto::configuration::token::Token;
+use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::day::Day;
 use roadstead_proto::epoch::Epoch;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::row::{EntryUse, Purge, SweepProgress};
+use roadstead_proto::records::statistics::LostGateway;
 use roadstead_proto::records::story::{STORY_KEPT, Story};
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
@@ -27,7 +29,7 @@ use roadstead_proto::wire::Record;
 use crate::cache::tags_and_routes;
 use crate::cache::{last_used, remove_entries};
 use crate::configuration::tokens;
-use crate::records::stories;
+use crate::records::{pullers, stories};
 use crate::rows::{InvalidKey, RowsError, load, store};
 use crate::table::{self, Table, id_key};
 use crate::{ApplyError, Context, read};
@@ -52,7 +54,7 @@ const UNCACHED_USE_KEPT: Duration = Duration::from_hours(24);
 
 /// The tables that the daily sweep examines, in order. `Routes`, `Usage` and `EntryUses` come after `Tags`, because
 /// their rows become obsolete when their tag is removed.
-const TABLES: [Table; 13] = [
+const TABLES: [Table; 16] = [
     Table::StatisticsByDay,
     Table::StatisticsByHalfHour,
     Table::Tokens,
@@ -66,6 +68,9 @@ const TABLES: [Table; 13] = [
     Table::DigestOrigins,
     Table::Stories,
     Table::MissingSignatures,
+    Table::Pullers,
+    Table::LostGateways,
+    Table::Verdicts,
 ];
 
 /// The key of the one row of `Table::Sweep`.
@@ -240,6 +245,18 @@ impl Sweep {
                 // content.
                 let digest = key.splitn(2, |byte| *byte == 0).nth(1).ok_or(InvalidKey(table))?;
                 context.rows.scan(Table::Locations, digest, None, 1)?.is_empty()
+            }
+            Table::Pullers => pullers::expires(context, key, value, self.confirmed)?,
+            Table::LostGateways => is_older(Timestamp(LostGateway::decode(value)?.at), limits::PULLERS_KEPT),
+            Table::Verdicts => {
+                let verdict = Verdict::decode(value)?;
+                let is_obsolete = verdict.kind != VerdictKind::Recalled
+                    && self.confirmed.since(verdict.at) > limits::COOLDOWN_MAX
+                    && read::references(context.rows, &verdict.digest, 1)?.is_empty();
+                if is_obsolete {
+                    context.configuration_changed();
+                }
+                is_obsolete
             }
             Table::Stories => {
                 let has_expired = |story: &Story| self.confirmed.since(story.at).max(story.at.since(now)) > STORY_KEPT;

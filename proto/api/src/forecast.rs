@@ -72,7 +72,12 @@ pub fn headline(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
         let digest = short_id(pin.digest.as_deref().unwrap_or_default());
         return (format!("is pinned to {digest}."), pin.reason.as_deref().map(sentence).unwrap_or_default());
     }
-    let (answer, detail) = availability(explained, time);
+    let (answer, mut detail) = availability(explained, time);
+    if let Some(verdict) =
+        by_rules.history.first().filter(|newest| newest.is_blocked()).and_then(|newest| newest.verdict)
+    {
+        detail += &format!(" Its newest image was {verdict}, so pulls get an older one.");
+    }
     let held = by_rules.history.first().and_then(|newest| newest.held_until.as_ref());
     let held = held.map(|until| format!(" A newer image is held until {}.", time(until)));
     (answer, detail + &held.unwrap_or_default())

@@ -165,7 +165,7 @@ impl TagEntry {
     /// Builds the new entry after an upstream has answered at `now` that the tag points to `digest`. `before` is the
     /// previous entry, if any.
     pub fn confirmed(before: Option<&Self>, digest: Digest, upstream_epoch: Epoch, now: Timestamp) -> Self {
-        let seen = SeenDigest { digest, first_seen_at: now };
+        let seen = SeenDigest::new(digest, now);
         let history = before.map_or_else(|| [seen].into_iter().collect(), |before| before.history.with(seen));
         let before = before.filter(|before| before.upstream_epoch == upstream_epoch);
         Self {

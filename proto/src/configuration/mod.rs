@@ -3,6 +3,7 @@
 pub mod cleanup_policy;
 pub mod counterpart;
 pub mod gitlab_project_rules;
+mod id;
 pub mod identity_provider;
 pub mod label;
 pub mod prefix;
@@ -12,12 +13,14 @@ pub mod secret;
 pub mod team;
 pub mod token;
 pub mod upstream;
+pub mod verdict;
 
 use self::cleanup_policy::CleanupPolicy;
 use self::identity_provider::{ClaimRule, GitLabInstance, IdentityProvider};
-use self::registry::{Group, Link, PrefixClaim, Registry, RegistryId, UpstreamId};
+use self::registry::{Group, GroupId, Link, PrefixClaim, Registry, RegistryId, UpstreamId};
 use self::token::{ADMIN_TOKEN_NAME, SigningKey, Token};
 use self::upstream::Upstream;
+use self::verdict::Verdict;
 use crate::epoch::Revision;
 
 /// Limits on the size of the configuration, in bytes of its protobuf message. The limits travel with each command, so
@@ -56,6 +59,8 @@ pub struct Configuration {
     pub claim_rules: Vec<ClaimRule>,
     /// The GitLab instance whose job tokens are accepted.
     pub gitlab: Option<GitLabInstance>,
+    /// Sorted by digest.
+    pub verdicts: Vec<Verdict>,
 }
 
 impl Configuration {
@@ -65,6 +70,12 @@ impl Configuration {
 
     pub fn upstream(&self, id: UpstreamId) -> Option<&Upstream> {
         self.upstreams.iter().find(|upstream| upstream.id == id)
+    }
+
+    /// The team of an account that has pulled in a group.
+    pub fn team(&self, group: GroupId, account: &str) -> String {
+        let group = self.groups.iter().find(|one| one.id == group);
+        group.map(|group| group.teams.clone()).unwrap_or_default().of(account).to_owned()
     }
 
     /// The links between a virtual registry and its upstreams, in the order in which the upstreams are asked.

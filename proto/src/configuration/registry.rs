@@ -1,10 +1,11 @@
 //! Groups, virtual registries and their ordered links to upstreams.
 
-use std::fmt;
 use std::str::FromStr;
 
+pub use super::id::*;
 use super::prefix::{BY_NUMBER, Prefix};
 use super::rule::GroupRules;
+use super::team::Teams;
 use crate::epoch::Revision;
 use crate::limits;
 pub use crate::pb::meta::v1::{WarmUp, WarmUpRun};
@@ -12,62 +13,6 @@ use crate::time::Timestamp;
 
 /// Longest region name: a DNS label, because region names appear in host names.
 const REGION_NAME_MAX: usize = 63;
-
-macro_rules! numeric_id {
-    ($(#[$doc:meta])* $name:ident) => {
-        $(#[$doc])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub struct $name(pub u64);
-
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                fmt::Display::fmt(&self.0, f)
-            }
-        }
-
-        impl FromStr for $name {
-            type Err = std::num::ParseIntError;
-
-            fn from_str(text: &str) -> Result<Self, Self::Err> {
-                text.parse().map(Self)
-            }
-        }
-    };
-}
-
-numeric_id!(
-    /// A group: the unit of tenancy. `default` is group 1.
-    GroupId
-);
-numeric_id!(
-    /// A virtual registry.
-    RegistryId
-);
-numeric_id!(
-    /// An upstream. It owns its cache: registries that share an upstream share the cache.
-    UpstreamId
-);
-numeric_id!(
-    /// A link between a registry and an upstream.
-    LinkId
-);
-numeric_id!(
-    /// The public id of an access token. The token itself is only stored as a hash.
-    TokenId
-);
-
-numeric_id!(
-    /// Identifies a key that signs Roadstead's own JWTs. It is the `kid` of those JWTs.
-    SigningKeyId
-);
-numeric_id!(
-    /// An identity provider.
-    IdentityProviderId
-);
-numeric_id!(
-    /// A rule that maps the claims of an ID token to a group and role.
-    ClaimRuleId
-);
 
 /// A region: gateways of one region share an object store. 1 to 63 lower-case letters, digits and `-`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -160,6 +105,7 @@ pub struct Group {
     pub path: String,
     /// The rules and pins, which hold in all registries of the group.
     pub rules: GroupRules,
+    pub teams: Teams,
     /// When the group was created.
     pub created_at: Timestamp,
 }

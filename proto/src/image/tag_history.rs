@@ -10,7 +10,7 @@ use crate::time::Timestamp;
 
 /// The maximum number of digests in the history of a tag. A rule can make clients get a tag's digest from up to 30 days
 /// ago. This limit covers those 30 days for a tag that changes every night. A full history takes about 2 kB.
-const HISTORY_MAX: usize = 50;
+pub const HISTORY_MAX: usize = 50;
 /// This many of a tag's most recent digests always stay in its history, because the tag may be rolled back to one of
 /// them.
 const RECENT: usize = 10;
@@ -20,6 +20,14 @@ const RECENT: usize = 10;
 pub struct SeenDigest {
     pub digest: Digest,
     pub first_seen_at: Timestamp,
+    /// When the upstream was last known to have the digest.
+    pub last_seen_at: Timestamp,
+}
+
+impl SeenDigest {
+    pub fn new(digest: Digest, seen_at: Timestamp) -> Self {
+        Self { digest, first_seen_at: seen_at, last_seen_at: seen_at }
+    }
 }
 
 /// The digests that a tag has pointed to, without duplicates. The current digest comes first, and the previous one
@@ -50,16 +58,22 @@ impl TagHistory {
     /// its original `first_seen_at`.
     #[must_use]
     pub fn with(&self, current: SeenDigest) -> Self {
-        if self.first().is_some_and(|first| first.digest == current.digest) {
-            return self.clone();
-        }
-        let known = self.iter().find(|seen| seen.digest == current.digest).copied();
+        let known = self.iter().find(|seen| seen.digest == current.digest);
+        let first_seen_at = known.unwrap_or(&current).first_seen_at;
         let others = self.iter().filter(|seen| seen.digest != current.digest).copied();
-        let mut digests: Vec<_> = [known.unwrap_or(current)].into_iter().chain(others).collect();
+        let mut digests: Vec<_> = [SeenDigest { first_seen_at, ..current }].into_iter().chain(others).collect();
         if digests.len() > HISTORY_MAX {
             digests.remove(least_needed(&digests, current.first_seen_at));
         }
         Self(digests.into())
+    }
+
+    /// Returns the history with the knowledge that the upstream had `digest` at the time `at`.
+    #[must_use]
+    pub fn confirmed(&self, digest: Digest, at: Timestamp) -> Self {
+        self.iter()
+            .map(|seen| if seen.digest == digest { SeenDigest { last_seen_at: at, ..*seen } } else { *seen })
+            .collect()
     }
 }
 
@@ -98,13 +112,19 @@ mod tests {
     const HOUR: u64 = 3600 * 1000;
 
     fn seen(number: u64, hour: u64) -> SeenDigest {
-        SeenDigest { digest: Digest::sha256(&number.to_be_bytes()), first_seen_at: Timestamp(hour * HOUR) }
+        SeenDigest::new(Digest::sha256(&number.to_be_bytes()), Timestamp(hour * HOUR))
     }
 
     #[test]
     fn a_digest_that_returns_is_the_current_one_with_its_first_time() {
         let history = TagHistory::default().with(seen(1, 1)).with(seen(2, 2)).with(seen(2, 3)).with(seen(1, 4));
-        assert_eq!(*history, [seen(1, 1), seen(2, 2)]);
+        assert_eq!(
+            *history,
+            [(1, 1, 4), (2, 2, 3)].map(|(number, first, last)| SeenDigest {
+                last_seen_at: Timestamp(last * HOUR),
+                ..seen(number, first)
+            })
+        );
     }
 
     #[test]

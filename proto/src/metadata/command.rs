@@ -14,9 +14,12 @@ use crate::configuration::registry::{
 };
 use crate::configuration::rule::GroupRules;
 use crate::configuration::secret::SealedSecret;
+use crate::configuration::team::Team;
 use crate::configuration::token::{Role, TokenHash, TokenUse};
 use crate::configuration::upstream::{CredentialId, UpstreamSettings};
+use crate::configuration::verdict::Verdict;
 use crate::epoch::{FencingToken, Revision};
+use crate::image::digest::Digest;
 use crate::metadata::fleet::Registration;
 use crate::records::statistics::StatisticsRow;
 use crate::records::story::Story;
@@ -59,6 +62,23 @@ pub enum Command {
         unpinned: GroupRules,
         /// The change is refused unless these are the current rules, without the pins (compare-and-swap).
         if_rules: GroupRules,
+    },
+    /// Adds or replaces teams of a group, and removes those without members.
+    ChangeTeams {
+        group: GroupId,
+        teams: Vec<Team>,
+    },
+    /// Removes the verdicts on the digests `remove` and the recalls that they have caused, and adds verdicts. `group` is
+    /// that of all these verdicts.
+    ChangeVerdicts {
+        group: Option<GroupId>,
+        add: Vec<Verdict>,
+        remove: Vec<Digest>,
+    },
+    /// Records that the upstream still has a digest of a tag's history.
+    ConfirmDigest {
+        tag: EntryRef,
+        digest: Digest,
     },
     /// Frees the name prefix that a registry used to have, so that other groups can use it. A prefix is the first
     /// segment of an image name, and selects a virtual registry.
@@ -239,6 +259,8 @@ pub enum Command {
     /// Ends the sessions of gateways that have disconnected or stopped sending keep-alives, and releases their download
     /// leases.
     EndSessions(Vec<SessionId>),
+    /// Ends the sessions of gateways that have stopped sending keep-alives, and remembers these gateways.
+    ExpireSessions(Vec<SessionId>),
     Acquire(AcquireRequest),
     /// Releases the lease on a download without recording a result, so that another gateway can try.
     Release {

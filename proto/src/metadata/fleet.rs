@@ -52,6 +52,10 @@ pub struct Report {
     pub deleted_content: Vec<EntryRef>,
     /// The gateway's wall-clock time, by which wrong clocks are detected.
     pub time: Timestamp,
+    /// The revision of the configuration that the gateway uses for pulls.
+    pub configuration: Revision,
+    /// The time of the oldest pull that the gateway has not yet recorded in the metadata.
+    pub unsent_since: Option<Timestamp>,
 }
 
 impl Report {

@@ -29,12 +29,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 
+use self::query::ImagesView;
 use crate::cache::entry::{CachedEntry, EntryRef, ObjectKey, Route, TagEntry, TagKey, Usage};
 use crate::cache::lease::{AcquireRequest, Acquired, Completion, LeaseKey, SessionId};
 use crate::cache::object::{ObjectsPage, ObjectsQuery, StorageQuery, StorageView};
 use crate::configuration::Configuration;
 use crate::configuration::registry::{GroupId, RegionId, UpstreamId};
 use crate::epoch::{FencingToken, Revision};
+use crate::image::digest::Digest;
 use crate::image::name::{RepositoryName, Tag};
 use crate::image::tag_history::DigestTags;
 use crate::metadata::command::Command;
@@ -45,7 +47,7 @@ use crate::metadata::query::{
     Consistency, ContentQuery, ContentView, DigestTagsQuery, EntryCounts, EntryPage, EntryQuery, Query, QueryResponse,
     TokenView,
 };
-use crate::records::statistics::{StatisticsPage, StatisticsQuery};
+use crate::records::statistics::{PullersPage, PullersQuery, StatisticsPage, StatisticsQuery};
 use crate::records::story::search::{FoundStories, StoryQuery};
 use crate::time::Timestamp;
 pub use error::MetaError;
@@ -114,8 +116,25 @@ pub trait MetaStore: Send + Sync + 'static {
         )
     }
 
-    /// The tags that have pointed to a manifest, either directly or through an index. This query reads all tags of the
-    /// repository.
+    /// See [`Query::Images`].
+    async fn images(
+        &self,
+        group: Option<GroupId>,
+        digests: &[Digest],
+        consistency: Consistency,
+    ) -> Result<ImagesView, MetaError> {
+        expect!(
+            QueryResponse::Images,
+            self.read(Query::Images { group, digests: digests.to_vec() }, consistency).await?
+        )
+    }
+
+    /// Who has got which digest.
+    async fn pullers(&self, query: &PullersQuery, consistency: Consistency) -> Result<PullersPage, MetaError> {
+        expect!(QueryResponse::Pullers, self.read(Query::Pullers(query.clone()), consistency).await?)
+    }
+
+    /// The tags that have pointed to a manifest, either directly or through an index.
     async fn digest_tags(&self, query: &DigestTagsQuery, consistency: Consistency) -> Result<DigestTags, MetaError> {
         expect!(QueryResponse::DigestTags, self.read(Query::DigestTags(query.clone()), consistency).await?)
     }

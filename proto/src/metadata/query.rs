@@ -11,8 +11,8 @@ use crate::configuration::token::Token;
 use crate::epoch::Revision;
 use crate::image::digest::Digest;
 use crate::image::name::{RepositoryName, Tag};
-use crate::image::tag_history::DigestTags;
-use crate::records::statistics::{StatisticsPage, StatisticsQuery};
+use crate::image::tag_history::{DigestTags, TagHistory};
+use crate::records::statistics::{LostGateway, PullersPage, PullersQuery, StatisticsPage, StatisticsQuery};
 use crate::records::story::search::{FoundStories, StoryQuery};
 use crate::time::Timestamp;
 
@@ -23,6 +23,24 @@ pub struct DigestTagsQuery {
     pub repository: RepositoryName,
     /// `None` selects all digests of the repository's newest tags.
     pub digest: Option<Digest>,
+}
+
+/// What a recall of some digests affects.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ImagesView {
+    /// The tags that have pointed to one of the digests.
+    pub tags: Vec<TagView>,
+    /// The platforms of those digests that are indexes.
+    pub platforms: Vec<Digest>,
+    /// Those of the digests that no repository has.
+    pub uncached: Vec<Digest>,
+    pub lost_gateways: Vec<LostGateway>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TagView {
+    pub entry: EntryRef,
+    pub history: TagHistory,
 }
 
 /// How up to date a read must be.
@@ -45,6 +63,12 @@ pub enum Query {
         tag: Tag,
     },
     DigestTags(DigestTagsQuery),
+    /// The tags and platforms of manifests, at the upstreams that a group uses, or at all.
+    Images {
+        group: Option<GroupId>,
+        digests: Vec<Digest>,
+    },
+    Pullers(PullersQuery),
     /// Whether an upstream ever delivered anything of a repository.
     FetchedFrom {
         upstream: UpstreamId,
@@ -91,6 +115,8 @@ pub enum QueryResponse {
     /// since, as proof that the upstream once had the tag.
     TagEntry(Option<TagEntry>),
     DigestTags(DigestTags),
+    Images(ImagesView),
+    Pullers(PullersPage),
     FetchedFrom(bool),
     IsSignedOut(bool),
     Content(ContentView),

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use crate::day::Day;
 use crate::limits;
 pub use crate::pb::meta::v1::{
-    Counts, HalfHourCounts, Resolution, RowCount, Series, StatisticsPage, StatisticsQuery, StatisticsRow,
+    Counts, HalfHourCounts, LostGateway, PullerCount, PullersPage, PullersQuery, Resolution, RowCount, Series,
+    StatisticsPage, StatisticsQuery, StatisticsRow,
 };
 use crate::time::Timestamp;
 
@@ -77,6 +78,8 @@ impl Counts {
 
     pub fn add(&mut self, mut other: Self) {
         self.last_pulled_at = self.last_pulled_at.max(other.last_pulled_at);
+        self.first_pulled_at =
+            [self.first_pulled_at, other.first_pulled_at].into_iter().filter(|at| *at > 0).min().unwrap_or(0);
         for (sum, count) in self.sums().into_iter().zip(other.sums()) {
             *sum = sum.saturating_add(*count);
         }
@@ -134,7 +137,7 @@ impl Series {
     /// Whether this kind of statistic is stored as half-hourly sums. Those are kept for
     /// [`limits::HALF_HOURS_KEPT_DAYS`].
     pub fn has_half_hours(self) -> bool {
-        !matches!(self, Self::Images | Self::RefusedImages)
+        matches!(self, Self::Totals | Self::Accounts | Self::Rules)
     }
 }
 

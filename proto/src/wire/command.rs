@@ -19,6 +19,9 @@ variant_by_variant! {
         [Command::CreateGroup(path)] = CreateGroup { path },
         [Command::DeleteGroup(id)] = DeleteGroup { id },
         [Command::ChangeRules { group, rules, unpinned, if_rules }] = ChangeRules { group, rules, unpinned, if_rules },
+        [Command::ChangeTeams { group, teams }] = ChangeTeams { group, teams },
+        [Command::ChangeVerdicts { group, add, remove }] = ChangeVerdicts { group, add, remove },
+        [Command::ConfirmDigest { tag, digest }] = ConfirmDigest { tag, digest },
         [Command::ReleasePrefix(prefix)] = ReleasePrefix { prefix },
         [Command::DeleteRegistry(id)] = DeleteRegistry { id },
         [Command::PurgeRegistry(id)] = PurgeRegistry { id },
@@ -64,6 +67,7 @@ variant_by_variant! {
         [Command::OpenSession(Registration { gateway, region, address, version })] =
             OpenSession { gateway, region, address, version },
         [Command::EndSessions(ids)] = EndSessions { ids },
+        [Command::ExpireSessions(ids)] = ExpireSessions as EndSessions { ids },
         [Command::Acquire(AcquireRequest { session, key, entry, upstream_epoch, region, unreadable })] =
             Acquire { session, key, entry, upstream_epoch, region, unreadable },
         [Command::Release { key, token }] = Release { key, token },

@@ -14,15 +14,17 @@ use crate::configuration::identity_provider::{Claim, ClaimRule, ClaimRuleSetting
 use crate::configuration::registry::{Group, Link, PrefixClaim, Registry};
 use crate::configuration::rule::Rule;
 use crate::configuration::secret::SealedSecret;
+use crate::configuration::team::Team;
 use crate::configuration::token::{SigningKey, Token, TokenUse};
 use crate::configuration::upstream::{Credentials, Rotation, Upstream};
+use crate::configuration::verdict::Verdict;
 use crate::configuration::{Configuration, ConfigurationQuota};
 use crate::image::tag_history::{DigestTag, DigestTags, SeenDigest};
 use crate::metadata::command::{CreateRegistry, CreateToken, UpdateRegistry};
 use crate::metadata::fleet::{Fleet, Report};
 use crate::metadata::outcome::Change;
 use crate::metadata::query::{
-    ContentQuery, ContentView, DigestTagsQuery, EntryPage, EntryQuery, TokenView, UpstreamContent,
+    ContentQuery, ContentView, DigestTagsQuery, EntryPage, EntryQuery, ImagesView, TagView, TokenView, UpstreamContent,
 };
 use crate::metadata::row::{Counters, EntryCount, EntryUse, Indexed, LastUse, Lease, Purge, Session, SweepProgress};
 use crate::pb::meta::v1 as pb;
@@ -49,7 +51,7 @@ macro_rules! used_directly {
 }
 
 used_directly! {
-    Counts, Evicted, GroupUsage, HalfHourCounts, RowCount, StatisticsPage, StatisticsQuery, StatisticsRow, StorySpace,
+    Counts, Evicted, GroupUsage, HalfHourCounts, LostGateway, PullerCount, PullersPage, PullersQuery, RowCount, StatisticsPage, StatisticsQuery, StatisticsRow, StorySpace,
     WarmUp
 }
 
@@ -73,10 +75,12 @@ field_by_field! {
     // Types of the configuration: groups, registries, upstreams, tokens and rules.
     Configuration {
         revision, groups, registries, upstreams, links, tokens, signing_keys, cleanup_policies, identity_providers,
-        claim_rules, gitlab, prefixes
+        claim_rules, gitlab, prefixes, verdicts
     }
     ConfigurationQuota { per_group, total }
-    Group { id, path, created_at, rules }
+    Group { id, path, created_at, rules, teams }
+    Team { name, members }
+    Verdict { kind, digest, group, name, cause, author, reason, at }
     Registry {
         id, group, name, description, anonymous_pull, routing, created_at, updated_at, warm_up, prefix, chosen_prefix,
         official_images
@@ -112,7 +116,9 @@ field_by_field! {
     Absence { upstream, asked_at, times }
     ContentAccess { size, media_type, kind, created_at, create_revision, upstream_epoch }
     TagEntry { digest, checked_at, created_at, updated_at, upstream_etag, gone_since, upstream_epoch, history }
-    SeenDigest { digest, first_seen_at }
+    SeenDigest { digest, first_seen_at, last_seen_at }
+    ImagesView { tags, platforms, lost_gateways, uncached }
+    TagView { entry, history }
     DigestTagsQuery { upstreams, repository, digest }
     DigestTags { tags }
     DigestTag { tag, digest, first_seen_at, is_first }
@@ -155,7 +161,7 @@ field_by_field! {
     WrongClock { owner, compared_with, ahead_ms }
     Report {
         draining, downloads, requests, circuits, released, read_objects, certificate_expires_at, disk_bytes,
-        disk_limit_bytes, deleted_content, time
+        disk_limit_bytes, deleted_content, time, configuration, unsent_since
     }
 
     // Records of failed and slow requests.

@@ -20,12 +20,15 @@ use crate::configuration::registry::{
     ClaimRuleId, GroupId, GroupPath, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId,
     UpstreamId, WarmUp,
 };
-use crate::configuration::rule::{Effect, GroupRules, ImagePattern, Note, OwnedImages, Rules, TagPattern, TeamPattern};
+use crate::configuration::rule::{Effect, GroupRules, ImagePattern, OwnedImages, Rules, TagPattern};
 use crate::configuration::secret::SealedSecret;
+use crate::configuration::team::TeamPattern;
+use crate::configuration::team::Teams;
 use crate::configuration::token::{Role, Token, TokenHash};
 use crate::configuration::upstream::{
     AuthMethod, Base, CredentialId, OnError, OnNotFound, UpstreamSettings, UpstreamUrl,
 };
+use crate::configuration::verdict::VerdictKind;
 use crate::day::Day;
 use crate::epoch::{Epoch, FencingToken, Revision};
 use crate::image::digest::{Algorithm, Digest};
@@ -40,6 +43,7 @@ use crate::metadata::row::EntryCount;
 use crate::pb::meta::v1 as pb;
 use crate::records::story::Cause;
 use crate::records::story::search_terms::SearchTerms;
+use crate::text::Note;
 use crate::text::{Description, DisplayName};
 use crate::time::{Timestamp, millis};
 
@@ -105,6 +109,7 @@ wire_fields! {
     ProjectRules => Vec<pb::ProjectRule>: |rules| list(rules.as_slice()), |rules| Self::new(valid(rules)?).ok();
     Rules => Vec<pb::Rule>: |rules| list(rules.as_slice()), |rules| Self::new(valid(rules)?).ok();
     GroupRules => Vec<pb::Rule>: |rules| rules.to_vec().to_wire(), |rules| Self::new(valid(rules)?).ok();
+    Teams => Vec<pb::Team>: |teams| list(teams.as_slice()), |teams| valid(teams).map(|teams: Vec<_>| Self::default().with(&teams));
     OwnedImages => Vec<String>: |images| list(images.patterns()), |texts| Self::parse(&texts).ok();
     CounterpartExceptions => Vec<String>: Self::texts, |texts| Self::parse(&texts).ok();
     TagHistory => Vec<pb::SeenDigest>: |history| history.iter().map(Record::to_message).collect(),
@@ -176,8 +181,9 @@ macro_rules! wire_enums {
 wire_enums! {
     ContentKind { Blob = Blob, Manifest = Manifest }
     Effect {
-        Allow = Allow, Deny = Deny, Warn = Warn, Replace = Replace, Pin = Pin, Cooldown = Cooldown, Release = Release
+        Allow = Allow, Deny = Deny, Warn = Warn, Replace = Replace, Pin = Pin, Cooldown = Cooldown
     }
+    VerdictKind { Recalled = Recalled, Released = Released, Withdrawn = Withdrawn }
     OnError { Stop = Stop, Next = Next }
     OnNotFound { Stale = Stale, Gone = Gone }
     ProviderKind { Generic = Generic, GitLab = Gitlab, GitHub = Github, Kubernetes = Kubernetes }

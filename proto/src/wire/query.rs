@@ -24,6 +24,7 @@ variant_by_variant! {
         [Query::TagEntry { upstream, repository, tag }] = TagEntry as TagEntryQuery { upstream, repository, tag },
         [Query::FetchedFrom { upstream, repository }] = FetchedFrom as FetchedFromQuery { upstream, repository },
         [Query::IsSignedOut { owner, ends_at }] = IsSignedOut as SignOut { owner, ends_at },
+        [Query::Images { group, digests }] = Images as ImagesQuery { group, digests },
         [Query::EntryCounts] = EntryCounts as AllQuery {},
         [Query::Tokens(group)] = Tokens as TokenQuery { group },
         [Query::UnknownObjects { region, objects }] = UnknownObjects as ObjectKeys { region, objects },
@@ -37,6 +38,7 @@ variant_by_variant! {
         [Query::Entry(entry)] = Entry(entry),
         [Query::Stories(query)] = Stories(query),
         [Query::Statistics(query)] = Statistics(query),
+        [Query::Pullers(query)] = Pullers(query),
         [Query::Storage(query)] = Storage(query),
         [Query::Objects(query)] = Objects(query),
     }
@@ -61,6 +63,8 @@ variant_by_variant! {
         [QueryResponse::EntryCounts(counts)] = EntryCounts(counts),
         [QueryResponse::Stories(found)] = Stories(found),
         [QueryResponse::Statistics(page)] = Statistics(page),
+        [QueryResponse::Pullers(page)] = Pullers(page),
+        [QueryResponse::Images(view)] = Images(view),
         [QueryResponse::Storage(view)] = Storage(view),
         [QueryResponse::Objects(page)] = Objects(page),
     }

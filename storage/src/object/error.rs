@@ -16,9 +16,10 @@ pub(super) fn translate(operation: Operation, key: &ObjectKey, error: object_sto
     }
 }
 
-/// Converts an I/O error of a local file. Lack of permission or space is `Rejected`; everything else is `Unavailable`.
-pub(super) fn from_file_error(operation: Operation, error: std::io::Error) -> StorageError {
-    without_object(operation, object_store::Error::Generic { store: "local", source: Box::new(error) })
+/// Converts an I/O error from writing a local file. Lack of permission or space is `Rejected`; everything else is
+/// `Unavailable`.
+pub(super) fn from_file_error(error: std::io::Error) -> StorageError {
+    without_object(Operation::Put, object_store::Error::Generic { store: "local", source: Box::new(error) })
 }
 
 /// Converts the error of a request that concerns no object. "Not found" then means that the store itself is missing.

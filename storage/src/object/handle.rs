@@ -90,7 +90,7 @@ impl Inner {
     /// Checks the free disk space for `bytes` more. Always succeeds for cloud stores.
     pub(super) fn admit(&self, bytes: u64) -> Result<()> {
         let Some(local) = &self.local else { return Ok(()) };
-        local.admit(bytes).map_err(|error| from_file_error(Operation::Put, error))
+        local.admit(bytes).map_err(from_file_error)
     }
 
     /// Deletes the object first and its checksums last, so that a visible object always has its checksums.

@@ -76,7 +76,7 @@ pub(super) async fn create_temp_file(inner: &Arc<Inner>, key: &ObjectKey) -> Res
     let checksum_builder = ChecksumBuilder::new(&inner.checksum_keys);
     let temp_file = offload(move || local.create_temp_file(key, checksum_builder, Box::new(guard))).await;
     match temp_file {
-        Ok(temp_file) => temp_file.map(Some).map_err(|error| from_file_error(Operation::Put, error)),
+        Ok(temp_file) => temp_file.map(Some).map_err(from_file_error),
         Err(_) => Err(StorageError::unavailable(Operation::Put, TaskAborted)),
     }
 }
@@ -334,7 +334,7 @@ impl Inner {
             }
             let renamed = offload(move || temp_file.rename(&target)).await;
             let renamed = renamed.map_err(|_| StorageError::unavailable(Operation::Put, TaskAborted))?;
-            renamed.map_err(|error| from_file_error(Operation::Put, error))
+            renamed.map_err(from_file_error)
         };
         match committed.await {
             Ok(()) => Ok(ObjectStat { size }),

@@ -142,8 +142,25 @@ async function story({ newPage, inspect, step }) {
     await text("A newer image is held until");
     await inspect(page, "image-held");
     await click(/^Release/);
-    await addRule();
+    await click("Release it");
+    await headline(/is released/);
     assert.notEqual(pulled("data"), original);
+  });
+
+  await step("a recall names who has got the image, and takes the tag back", async () => {
+    await page.goto("/ui/images/library/python:3.13?registry=1");
+    await click("Recall this digest");
+    await text("data (token)");
+    await inspect(page, "who");
+    await page.getByLabel("Reason").fill("It steals credentials");
+    await click("Recall it");
+    await headline(/python@[0-9a-f]{12} is recalled/);
+    await text("went back to");
+    await inspect(page, "who-recalled");
+    assert.equal(pulled("data"), original);
+    await page.goto("/ui/images/library/python:3.13?registry=1");
+    await text("Its newest image was recalled");
+    await inspect(page, "image-recalled");
   });
 }
 

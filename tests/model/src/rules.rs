@@ -29,7 +29,9 @@ pub(crate) enum Effect {
     Replace,
     Deny,
     Pin(usize),
+    /// This and the next one are verdicts. They hold at once, for all teams and in all registries.
     Release(usize),
+    Recall(usize),
     Cooldown {
         delay: Seconds,
         is_strict: bool,
@@ -86,7 +88,8 @@ impl Effect {
             Self::Allow | Self::Replace | Self::Deny => 0,
             Self::Pin(_) => 1,
             Self::Cooldown { .. } => 2,
-            Self::Release(image) => 3 + image,
+            Self::Release(image) => 3 + 2 * image,
+            Self::Recall(image) => 4 + 2 * image,
         }
     }
 }
@@ -104,27 +107,34 @@ impl Rule {
             Effect::Deny,
             Effect::Pin(pick(random, images)),
             Effect::Release(newest),
+            Effect::Recall(newest),
+            Effect::Recall(pick(random, images)),
             cooldown,
             cooldown,
         ];
         let effect = pick(random, &effects);
         // A pin holds at once, for all teams and in all registries.
-        let may_be_narrow = !matches!(effect, Effect::Pin(_));
+        let is_verdict = matches!(effect, Effect::Release(_) | Effect::Recall(_));
+        let may_be_narrow = !is_verdict && !matches!(effect, Effect::Pin(_));
         let team = pick(random, &[None, Some(TEAMS[0])]).filter(|_| may_be_narrow);
         let registry = pick(random, &[None, None, Some(REGISTRIES[0])]).filter(|_| may_be_narrow);
         let from = (may_be_narrow && random.random_bool(0.3)).then_some(now + ROUND);
-        let until = random.random_bool(0.3).then_some(now + 3.0 * ROUND);
+        let until = (!is_verdict && random.random_bool(0.3)).then_some(now + 3.0 * ROUND);
         Self { effect, repository, team, registry, from, until }
     }
 
     pub fn is_replaced_by(&self, new: &Self) -> bool {
         let has_same_times = (self.from, self.until.is_some()) == (new.from, new.until.is_some());
         let subject = |rule: &Self| (rule.effect.question(), rule.repository, rule.team, rule.registry);
-        subject(self) == subject(new) && (has_same_times || matches!(new.effect, Effect::Pin(_) | Effect::Release(_)))
+        subject(self) == subject(new) && (has_same_times || matches!(new.effect, Effect::Pin(_)))
     }
 
-    /// Its fields in the API.
-    pub fn to_json(self, digest: impl Fn(usize) -> String, time: impl Fn(Seconds) -> String) -> serde_json::Value {
+    /// Its fields in the API. `None` for a verdict.
+    pub fn to_json(
+        self,
+        digest: impl Fn(usize) -> String,
+        time: impl Fn(Seconds) -> String,
+    ) -> Option<serde_json::Value> {
         use serde_json::json;
         let instead = format!("{HOST}/{}", other(self.repository));
         let mut rule = match self.effect {
@@ -132,7 +142,7 @@ impl Rule {
             Effect::Deny => json!({ "effect": "deny", "tag": "v1" }),
             Effect::Replace => json!({ "effect": "replace", "tag": "v1", "instead": instead }),
             Effect::Pin(image) => json!({ "effect": "pin", "tag": "v1", "digest": digest(image) }),
-            Effect::Release(image) => json!({ "effect": "release", "digest": digest(image) }),
+            Effect::Release(_) | Effect::Recall(_) => return None,
             Effect::Cooldown { delay, is_strict } => {
                 json!({ "effect": "cooldown", "delay": format!("{delay}s"), "strict": is_strict })
             }
@@ -142,24 +152,40 @@ impl Rule {
         rule["teams"] = json!(self.team.map(|team| [format!("token:{team}")]));
         rule["from"] = json!(self.from.map(&time));
         rule["until"] = json!(self.until.map(&time));
-        rule
+        Some(rule)
     }
 
-    /// The text by which a pin or a release is removed. `None` for other rules, which go if a list omits them.
+    /// The text by which a pin is removed. `None` for other rules, which go if a list omits them.
     pub fn to_removal(self, digest: impl Fn(usize) -> String, time: impl Fn(Seconds) -> String) -> Option<String> {
-        let rule = match self.effect {
-            Effect::Pin(image) => format!("pin {HOST}/{}:v1 to {}", self.repository, digest(image)),
-            Effect::Release(image) => format!("release {HOST}/{}@{}", self.repository, digest(image)),
-            _ => return None,
-        };
-        let clauses = [
-            self.registry.map(|registry| format!(" in {registry}")),
-            self.from.map(|from| format!(" from {}", time(from))),
-            self.until.map(|until| format!(" until {}", time(until))),
-            self.team.map(|team| format!(" for token:{team}")),
-        ];
-        Some([rule].into_iter().chain(clauses.into_iter().flatten()).collect())
+        let Effect::Pin(image) = self.effect else { return None };
+        let until = self.until.map(|until| format!(" until {}", time(until))).unwrap_or_default();
+        Some(format!("pin {HOST}/{}:v1 to {}{until}", self.repository, digest(image)))
     }
+}
+
+/// The change of verdicts that leads from the rules `before` to the rules `after`. `None` if both have the same.
+pub(crate) fn verdict_change(
+    before: &[Rule],
+    after: &[Rule],
+    digest: impl Fn(usize) -> String,
+) -> Option<serde_json::Value> {
+    let lists = |rules: &[Rule]| {
+        let (mut recall, mut release, mut all) = (Vec::new(), Vec::new(), Vec::new());
+        for rule in rules {
+            match rule.effect {
+                Effect::Recall(image) => recall.push(digest(image)),
+                Effect::Release(image) => release.push(format!("{HOST}/{}@{}", rule.repository, digest(image))),
+                _ => {}
+            }
+            if let Effect::Recall(image) | Effect::Release(image) = rule.effect {
+                all.push(digest(image));
+            }
+        }
+        (recall, release, all)
+    };
+    let (before, after) = (lists(before), lists(after));
+    (before != after)
+        .then(|| serde_json::json!({ "undo": before.2, "recall": after.0, "release": after.1, "reason": "a test" }))
 }
 
 impl RuledPull {
@@ -179,8 +205,16 @@ impl RuledPull {
         candidates.max_by(|one, other| rank(one).partial_cmp(&rank(other)).expect("times are numbers"))
     }
 
-    /// What the pull gets at a time, if the gateway knows the images that were seen until `known`.
-    fn expected(&self, at: Seconds, known: Seconds) -> Option<Outcome> {
+    fn is_recalled(&self, image: usize) -> bool {
+        self.rules.iter().any(|rule| rule.effect == Effect::Recall(image))
+    }
+
+    /// What the pull gets at a time, if the gateway knows the images that were seen until `known`. A cooldown that ends
+    /// after `confirmed` goes on, because the upstream has not confirmed that it still has the image.
+    fn expected(&self, at: Seconds, known: Seconds, confirmed: Seconds) -> Option<Outcome> {
+        if self.digest.is_some_and(|image| self.is_recalled(image)) {
+            return Some(Outcome::Refused);
+        }
         let mut repository = self.repository;
         if self.digest.is_none() {
             match self.deciding(repository, at, |effect| effect.question() == 0).map(|rule| rule.effect) {
@@ -194,6 +228,7 @@ impl RuledPull {
             }
             if let Some(Effect::Pin(image)) =
                 self.deciding(repository, at, |effect| effect.question() == 1).map(|rule| rule.effect)
+                && !self.is_recalled(image)
             {
                 return Some(Outcome::Image(image));
             }
@@ -206,9 +241,10 @@ impl RuledPull {
                 _ => (Seconds::NEG_INFINITY, false),
             };
         let has = |effect| self.in_force(repository, at).any(|rule| rule.effect == effect);
-        let is_old =
-            |&&&(_, image, seen_at): &&&(_, usize, Seconds)| seen_at + delay <= at || has(Effect::Release(image));
-        let first = Some(history.first()?).filter(|_| !is_strict);
+        let is_old = |&&&(_, image, seen_at): &&&(_, usize, Seconds)| {
+            !self.is_recalled(image) && (seen_at + delay <= at.min(confirmed) || has(Effect::Release(image)))
+        };
+        let first = Some(history.first()?).filter(|seen| !is_strict && !self.is_recalled(seen.1));
         let image = match self.digest {
             None => history.iter().rfind(is_old).or(first).map(|seen| seen.1),
             Some(image) => {
@@ -223,11 +259,20 @@ impl RuledPull {
     /// Whether the outcome is the expected one for some time within the tolerance.
     pub fn is_as_promised(&self, tolerance: Seconds) -> bool {
         let times = [self.began - tolerance, self.began, self.ended, self.ended + tolerance];
-        let is_expected = |at| times.iter().any(|known| self.expected(at, *known) == Some(self.outcome));
+        // In an outage, a tag keeps the last image that a pull before the outage had confirmed.
+        let earlier = (0..=ROUNDS * 2)
+            .map(|step| self.began - step as Seconds * ROUND / 2.0)
+            .filter(|_| self.is_in_outage && self.digest.is_none());
+        let confirmed: Vec<_> = earlier.chain([Seconds::INFINITY]).collect();
+        let is_expected = |at| {
+            times
+                .iter()
+                .any(|known| confirmed.iter().any(|until| self.expected(at, *known, *until) == Some(self.outcome)))
+        };
         // An image that the gateway has not seen before an outage cannot be served.
         let may_fail = self.is_in_outage
             && matches!(self.outcome, Outcome::Failed(500..))
-            && self.expected(self.ended, self.began).is_none();
+            && self.expected(self.ended, self.began, self.ended).is_none();
         times.into_iter().any(is_expected) || may_fail
     }
 

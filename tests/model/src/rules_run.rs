@@ -12,7 +12,7 @@ use crate::cluster::{Cluster, Connections, GATEWAYS};
 use crate::history::{Meaning, Target};
 use crate::plan::{Disturbance, Product, RegistryChange, SignIn, pick};
 use crate::registry::{Registry, header};
-use crate::rules::{HOST, OUTAGE_ROUNDS, Outcome, REGISTRIES, ROUND, ROUNDS, Rule, RuledPull, TEAMS};
+use crate::rules::{HOST, OUTAGE_ROUNDS, Outcome, REGISTRIES, ROUND, ROUNDS, Rule, RuledPull, TEAMS, verdict_change};
 use crate::settings::{REPOSITORIES, Repository, Seconds};
 use crate::world::{State, World};
 
@@ -80,7 +80,10 @@ pub(crate) async fn play(world: &World, cluster: &impl Cluster, random: &mut Std
             run.rules.retain(|other| !other.is_replaced_by(&rule));
             run.rules.push(rule);
             let digest = |image: usize| world.state().catalog.objects[image].digest.clone();
-            let rules: Vec<Value> = run.rules.iter().map(|rule| rule.to_json(digest, time)).collect();
+            let rules: Vec<Value> = run.rules.iter().filter_map(|rule| rule.to_json(digest, time)).collect();
+            if let Some(change) = verdict_change(&dropped, &run.rules, digest) {
+                run.call("PATCH", &format!("v1/groups/{}/verdicts", created["group_id"]), change).await?;
+            }
             dropped.retain(|rule| !run.rules.contains(rule));
             let remove: Vec<String> = dropped.iter().filter_map(|rule| rule.to_removal(digest, time)).collect();
             run.call("PATCH", &rules_of_group, json!({ "rules": rules, "remove": remove })).await?;

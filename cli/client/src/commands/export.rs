@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::apply::render;
 use super::apply::server_state::ServerState;
-use crate::error::{FindError, Result};
+use crate::error::{ClientError, Result};
 use crate::output::CommandOutput;
 
 #[derive(Debug, clap::Args)]
@@ -34,7 +34,7 @@ pub async fn run(api: &Api, flags: &Flags) -> Result {
         None => None,
         Some(name) => {
             let advice = "; see `roadstead group list`".to_owned();
-            let absent = || FindError::Absent { kind: "group", name: shown(name), advice };
+            let absent = || ClientError::Absent { kind: "group", name: shown(name), advice };
             let exists = |id: &u64| actual.groups.iter().any(|group| group.id == *id);
             Some(actual.group(name).filter(exists).ok_or_else(absent)?)
         }

@@ -1,5 +1,6 @@
 //! `roadstead key`: manages the keys that encrypt stored passwords, and the keys that sign registry tokens.
 
+use anyhow::anyhow;
 use roadstead_api::{Resealed, SigningKey, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::UNKNOWN;
@@ -7,7 +8,7 @@ use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::image::digest::encode_hex;
 use serde_json::json;
 
-use crate::error::{ClientError, Result};
+use crate::error::Result;
 use crate::output::{Column, CommandOutput, cell, time, time_or, yes_or_no};
 
 /// Length of the key that encrypts stored passwords, which is an AES-256 key.
@@ -36,7 +37,8 @@ pub async fn run(api: &Api, command: Command) -> Result {
     Ok(match command {
         Command::New => {
             let mut bytes = [0; SECRET_KEY_BYTES];
-            getrandom::fill(&mut bytes).map_err(ClientError::Key)?;
+            getrandom::fill(&mut bytes)
+                .map_err(|error| anyhow!("cannot generate a key, because the system has no randomness: {error}"))?;
             let key = Secret::new(encode_hex(&bytes));
             CommandOutput::new(format!("{}\n", key.expose()), json!({ "key": key.expose() }))
         }

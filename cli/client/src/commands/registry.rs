@@ -1,5 +1,6 @@
 //! `roadstead registry`: manages virtual registries, each of which serves several upstreams under one prefix.
 
+use anyhow::bail;
 use roadstead_api::{FullRegistry, FullRegistryFields, GroupName, GroupQuery, RegistryFields, v1, v4};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::exit::progress;
@@ -120,7 +121,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
             name: None,
             settings: Settings { description: None, anonymous_pull: None, prefix: None, official_images: None, .. },
             ..
-        } => return Err(InputError::NoChange("registry update").into()),
+        } => bail!(InputError::NoChange("registry update")),
         Command::Update { registry, name, settings } => {
             let registry = identify::<FullRegistry>(api, &registry).await?;
             let fields = RegistryFields { name, description: settings.description.clone() };

@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 
 use std::fmt::Write as _;
 
+use anyhow::{Context as _, anyhow, bail};
 use roadstead_api::{Effect, GroupName, MIRRORS_GO_PAST, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::configuration::rule as domain;
+use roadstead_proto::text::Note;
 use roadstead_proto::text::count;
 
-use crate::error::{ClientError, InputError, Result};
+use crate::error::{InputError, Result};
 use crate::find::{self, Named as _};
 use crate::output::{CommandOutput, INCOMPLETE, cell, image, table, time};
 use crate::shared_upstreams::own_upstream;
@@ -26,7 +28,6 @@ Add a rule, and show which past pulls it would have applied to
   allow quay.io/prometheus/*                       make an exception to these three
   cooldown ** 3d                                   hold new digests of tags; `3d strict` holds new tags too
   pin python:3.13 to sha256:…                      see `roadstead tag pin`
-  release python@sha256:…                          see `roadstead tag release`
 
 A rule holds in all registries of the group. It may end with `in REGISTRY`, `from DATE`, `until DATE` and `for TEAM, …`:
 
@@ -93,10 +94,10 @@ pub enum Command {
 pub struct Fields {
     /// Why the rule exists; clients read it
     #[arg(long, value_name = "TEXT")]
-    reason: Option<domain::Note>,
+    reason: Option<Note>,
     /// The image that a warning or a refusal recommends
     #[arg(long, value_name = "IMAGE")]
-    instead: Option<domain::Note>,
+    instead: Option<Note>,
     /// Accept a missing replacement or digest, a host without an upstream, or a team that has not pulled
     #[arg(long)]
     yes: bool,
@@ -141,7 +142,11 @@ impl<'a> Group<'a> {
         if let Some((own, flag)) = rule.registry.as_ref().zip(self.registry.as_ref())
             && own != flag
         {
-            return Err(InputError::TwoRegistries(cell(own), cell(flag)).into());
+            bail!(InputError::Invalid(format!(
+                "the rule has `in {}`, but --registry is `{}`; leave out one of them",
+                cell(own),
+                cell(flag)
+            )));
         }
         let rule = domain::Rule { registry: rule.registry.or(self.registry.clone()), ..rule };
         let query = RuleTrialQuery { rule: rule.to_string(), days: Some(days.into()) };
@@ -160,14 +165,17 @@ impl<'a> Group<'a> {
             }
             _ => None,
         };
-        found.ok_or_else(|| ClientError::NoRule(cell(text)))
+        found.ok_or_else(|| anyhow!("the group has no rule `{}`; see `roadstead rule list`", cell(text)))
     }
 
     /// Adds a rule, in place of `edited` if that is given.
     async fn add(&self, rule: domain::Rule, edited: Option<&domain::Rule>, yes: bool) -> Result {
         let (rule, trial) = self.try_rule(rule, TRIAL_DAYS).await?;
         if !yes && !trial.doubts.is_empty() {
-            return Err(ClientError::DoubtfulRule(cell(trial.doubts.join(" "))));
+            bail!(
+                "the rule was not added. {} Correct the rule, or confirm it with --yes",
+                cell(trial.doubts.join(" "))
+            );
         }
         let remove = Vec::from_iter(edited.map(ToString::to_string));
         let displaced = Rule::displaced(&self.rules, &rule).map(ToString::to_string);
@@ -204,7 +212,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
                 rule.instead = rule.instead.or(old.instead.clone());
             }
             if replace {
-                rule.instead.as_ref().ok_or(ClientError::NoReplacement)?;
+                rule.instead.as_ref().context("the rule recommends no image; name the replacement with --instead")?;
                 rule.effect = domain::Effect::Replace;
             }
             group.add(rule, Some(&old), yes).await?

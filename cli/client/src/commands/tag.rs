@@ -1,15 +1,19 @@
 //! `roadstead tag`: shows the digests that a tag has pointed to, pins the tag to one of them, or lets clients pull a
 //! new digest before its waiting period (cooldown) ends.
 
-use roadstead_api::{Explanation, ExplanationQuery, Freshness, GroupName, Rule, RuleChange, TagDigest, v1};
+use anyhow::{anyhow, bail};
+use roadstead_api::{
+    Explanation, ExplanationQuery, Freshness, GroupName, Rule, RuleChange, TagDigest, VerdictChange, VerdictKind, v1,
+};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::text_forms::aligned;
-use roadstead_proto::configuration::rule::{self as domain, Note, RuleFields};
+use roadstead_proto::configuration::rule::{self as domain, RuleFields};
 use roadstead_proto::image::namespace::HUB;
 use roadstead_proto::image_reference::with_reference;
+use roadstead_proto::text::Note;
 
 use super::rule;
-use crate::error::{ClientError, Result};
+use crate::error::Result;
 use crate::find::{ImageNames, Named as _};
 use crate::output::{CommandOutput, cell, time};
 
@@ -56,32 +60,6 @@ pub struct Image {
     team: Option<String>,
 }
 
-#[derive(Debug, thiserror::Error)]
-enum TagError {
-    #[error(
-        "{0} has no earlier digest, or a cooldown holds it; name one from `roadstead tag history`, or pin any digest with `roadstead rule add`"
-    )]
-    NoEarlier(String),
-    #[error("`{1}` is not the beginning of exactly one digest of {0}; see `roadstead tag history`")]
-    NoDigest(String, String),
-    #[error(
-        "no cooldown holds this digest of {0}; `roadstead image warm` looks for a new one, and --team selects the rules of a team"
-    )]
-    NotHeld(String),
-    #[error("{0} is not pinned; see `roadstead rule list`")]
-    NotPinned(String),
-    #[error("the pin was added, but another rule decides about {0}; `roadstead tag history` names it")]
-    Overruled(String),
-    #[error("{0}")]
-    Rule(String),
-}
-
-impl From<TagError> for ClientError {
-    fn from(error: TagError) -> Self {
-        Self::Command(error.into())
-    }
-}
-
 pub async fn run(api: &Api, command: Command) -> Result {
     let (Command::History(image) | Command::Unpin(image) | Command::Pin { image, .. } | Command::Release { image, .. }) =
         &command;
@@ -101,12 +79,32 @@ pub async fn run(api: &Api, command: Command) -> Result {
     {
         (looked_up, explained) = (at_hub, found);
     }
-    let Some(change) = change(&command, &explained)? else { return Ok(output(explained, "")) };
-    let digest = change.add.first().and_then(|rule| rule.digest.clone());
-    rule::change(api, GroupName::Id(registry.group()), change).await?;
+    let group = GroupName::Id(registry.group());
+    let mut digest = None;
+    if let Command::Release { digest, reason, .. } = &command {
+        let release = vec![format!("{}@{}", explained.name, held_digest(&explained, digest.as_ref())?)];
+        let change =
+            VerdictChange { release, reason: reason.as_ref().map(Note::to_string), ..VerdictChange::default() };
+        api.call("release the digest", v1::CHANGE_VERDICTS.id(group).fields(&change)).await?;
+    } else if let Command::Unpin(_) = &command {
+        // The explanation lacks a pin whose digest is recalled.
+        let rules = api.call("list the rules", v1::LIST_GROUP_RULES.id(group.clone())).await?;
+        let is_of_tag = |rule: &&Rule| rule.image == explained.name && rule.tag.as_ref() == Some(&explained.reference);
+        let pin = rules.iter().filter(is_of_tag).find(|rule| rule.digest.is_some());
+        let Some(pin) = pin else { bail!("{} is not pinned; see `roadstead rule list`", name(&explained)) };
+        let remove = vec![pin.to_string()];
+        rule::change(api, group, RuleChange { remove, ..RuleChange::default() }).await?;
+    } else {
+        let Some(change) = change(&command, &explained)? else { return Ok(output(explained, "")) };
+        digest = change.add.first().and_then(|rule| rule.digest.clone());
+        rule::change(api, group, change).await?;
+    }
     let explained = explain(&looked_up).await?;
     let done = match command {
-        Command::Pin { .. } if explained.digest != digest => return Err(TagError::Overruled(name(&explained)).into()),
+        Command::Pin { .. } if explained.digest != digest => bail!(
+            "the pin was added, but another rule or a verdict decides about {}; `roadstead tag history` names it",
+            name(&explained)
+        ),
         Command::Pin { .. } if explained.freshness == Freshness::Absent => {
             "The tag is pinned, but this digest is not in the cache: pulls fail if the upstream has deleted it. `roadstead image warm` \
              checks that, and `roadstead tag unpin` ends the pin.\n\n"
@@ -122,55 +120,70 @@ fn name(explained: &Explanation) -> String {
     cell(with_reference(&explained.name, &explained.reference))
 }
 
-/// Translates a `roadstead tag` subcommand into the rules to add or remove. `None` for `history`, which
-/// changes nothing.
-fn change(command: &Command, explained: &Explanation) -> Result<Option<RuleChange>, TagError> {
+/// The digest in the tag's history that begins with `start`.
+fn named<'a>(explained: &'a Explanation, start: &str) -> Result<&'a TagDigest> {
+    let mut found = explained.by_rules.history.iter().filter(|seen| {
+        seen.digest.starts_with(start) || seen.digest.split_once(':').is_some_and(|(_, hex)| hex.starts_with(start))
+    });
+    found.next().filter(|_| found.next().is_none()).ok_or_else(|| {
+        anyhow!(
+            "`{}` is not the beginning of exactly one digest of {}; see `roadstead tag history`",
+            cell(start),
+            name(explained)
+        )
+    })
+}
+
+/// The digest to release: the one that begins with `start`, else the newest.
+fn held_digest<'a>(explained: &'a Explanation, start: Option<&String>) -> Result<&'a String> {
     let history = &explained.by_rules.history;
-    let named = |start: &String| {
-        let mut found = history.iter().filter(|seen| {
-            seen.digest.starts_with(start) || seen.digest.split_once(':').is_some_and(|(_, hex)| hex.starts_with(start))
-        });
-        found.next().filter(|_| found.next().is_none()).ok_or_else(|| TagError::NoDigest(name(explained), cell(start)))
+    let seen = start.map(|start| named(explained, start)).transpose()?.or(history.first());
+    // A strict cooldown also holds a name without a tag, such as `alpine@sha256:…`, which has no history.
+    let by_digest = Some(&explained.reference).filter(|text| text.contains(':') && explained.refused.is_some());
+    // The first digest at a host is served, but held for a name that another upstream has had before.
+    let is_held = |seen: &&TagDigest| match seen.verdict {
+        Some(verdict) => verdict == VerdictKind::Withdrawn && start.is_some(),
+        None => seen.held_until.is_some() || (history.len() == 1 && explained.by_rules.selected_by.is_some()),
     };
-    let image = RuleFields { image: &explained.name, ..RuleFields::default() };
-    let (effect, fields) = match command {
-        Command::History(_) => return Ok(None),
-        Command::Unpin(_) => {
-            let pin = explained.pin().ok_or_else(|| TagError::NotPinned(name(explained)))?;
-            return Ok(Some(RuleChange { remove: vec![pin.to_string()], ..RuleChange::default() }));
-        }
-        Command::Pin { digest, reason, until, .. } => {
-            let served = history.iter().position(|seen| Some(&seen.digest) == explained.digest.as_ref()).unwrap_or(0);
-            let before = history.iter().skip(served + 1).find(|seen| seen.held_until.is_none());
-            let digest = match (digest, explained.pin().and_then(|pin| pin.digest.as_ref())) {
-                (Some(start), _) => &named(start)?.digest,
-                // No digest was given, and the tag is already pinned. The pinned digest is kept, so that repeating the
-                // command does not roll the tag back further.
-                (None, Some(pinned)) => pinned,
-                (None, None) => &before.ok_or_else(|| TagError::NoEarlier(name(explained)))?.digest,
-            };
-            let until = until.as_deref().unwrap_or_default();
-            (
-                domain::Effect::Pin,
-                RuleFields { tag: &explained.reference, digest, reason: reason.as_str(), until, ..image },
-            )
-        }
-        Command::Release { digest, reason, .. } => {
-            let seen = digest.as_ref().map(named).transpose()?.or(history.first());
-            // `release` lifts the waiting period (cooldown) of a digest, which is normally found in the tag's history.
-            // A strict cooldown also blocks names without a tag, such as `alpine@sha256:…`. Such a name has no history,
-            // so the digest is taken from the name itself.
-            let by_digest = Some(&explained.reference).filter(|text| text.contains(':') && explained.refused.is_some());
-            // The first digest at a host is served, but held for a name that another upstream has had before.
-            let is_held = |seen: &&TagDigest| {
-                seen.held_until.is_some() || (history.len() == 1 && explained.by_rules.selected_by.is_some())
-            };
-            let digest = seen.filter(is_held).map(|seen| &seen.digest).or(by_digest);
-            let digest = digest.ok_or_else(|| TagError::NotHeld(name(explained)))?;
-            (domain::Effect::Release, RuleFields { digest, reason: reason.as_ref().map_or("", Note::as_str), ..image })
-        }
+    seen.filter(is_held).map(|seen| &seen.digest).or(by_digest).ok_or_else(|| {
+        anyhow!(
+            "no cooldown holds this digest of {}; `roadstead image warm` looks for a new one, and --team selects \
+             the rules of a team",
+            name(explained)
+        )
+    })
+}
+
+/// The pin that a subcommand adds, if any.
+fn change(command: &Command, explained: &Explanation) -> Result<Option<RuleChange>> {
+    let Command::Pin { digest, reason, until, .. } = command else { return Ok(None) };
+    let (reason, until) = (reason.as_str(), until.as_deref().unwrap_or_default());
+    let history = &explained.by_rules.history;
+    let served = history.iter().position(|seen| Some(&seen.digest) == explained.digest.as_ref()).unwrap_or(0);
+    let before = history.iter().skip(served + 1).find(|seen| seen.held_until.is_none() && !seen.is_blocked());
+    let digest = match (digest, explained.pin().and_then(|pin| pin.digest.as_ref())) {
+        (Some(start), _) => &named(explained, start)?.digest,
+        // The pinned digest is kept, so that repeating the command does not roll the tag back further.
+        (None, Some(pinned)) => pinned,
+        (None, None) if let Some(before) = before => &before.digest,
+        (None, None) => bail!(
+            "{} has no earlier digest, or a cooldown holds it; name one from `roadstead tag history`, or pin any \
+             digest with `roadstead rule add`",
+            name(explained)
+        ),
     };
-    let rule = domain::Rule::parse(effect, &fields).map_err(TagError::Rule)?;
+    if history.iter().any(|seen| seen.digest == *digest && seen.is_blocked()) {
+        bail!("{} is recalled or withdrawn, which no pin overrules; see `roadstead image recall`", cell(digest));
+    }
+    let fields = RuleFields {
+        image: &explained.name,
+        tag: &explained.reference,
+        digest,
+        reason,
+        until,
+        ..RuleFields::default()
+    };
+    let rule = domain::Rule::parse(domain::Effect::Pin, &fields).map_err(anyhow::Error::msg)?;
     Ok(Some(RuleChange { add: vec![Rule::from(&rule)], ..RuleChange::default() }))
 }
 
@@ -195,7 +208,12 @@ fn history(explained: &Explanation) -> String {
     let line = |(position, seen): (usize, &TagDigest)| {
         let is_served = Some(&seen.digest) == explained.digest.as_ref() && explained.refused.is_none();
         let held = seen.held_until.as_ref().map(|until| format!("held until {}", time(until)));
-        let states = [(position == 0).then(|| "current".to_owned()), is_served.then(|| "served".to_owned()), held];
+        let states = [
+            (position == 0).then(|| "current".to_owned()),
+            is_served.then(|| "served".to_owned()),
+            held,
+            seen.verdict.map(|kind| kind.to_string()),
+        ];
         vec![cell(&seen.digest), time(&seen.first_seen_at), states.into_iter().flatten().collect::<Vec<_>>().join(", ")]
     };
     aligned(&["DIGEST", "FIRST SEEN", "STATE"], explained.by_rules.history.iter().enumerate().map(line))

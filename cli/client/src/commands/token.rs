@@ -5,6 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use anyhow::Context as _;
 use roadstead_api::endpoints_and_roles::Endpoint;
 use roadstead_api::{GroupName, GroupQuery, Role, Token, TokenSpec, v1};
 use roadstead_cli_common::api::Api;
@@ -14,7 +15,7 @@ use roadstead_cli_common::text_forms::DurationText;
 use roadstead_proto::text::shell_word;
 use serde_json::json;
 
-use crate::error::{ClientError, Result};
+use crate::error::Result;
 use crate::find::{Named, identify};
 use crate::names::{NamedColumn, Names};
 use crate::output::{CommandOutput, cell, properties, time, time_or};
@@ -136,7 +137,7 @@ async fn rotate(api: &Api, out: Option<&Path>) -> Result {
             }
             _ => Ok(file),
         });
-        file.map_err(|source| ClientError::TokenFile { path: path.to_owned(), source })
+        file.with_context(|| format!("cannot open {} for the new token; the admin token is unchanged", path.display()))
     };
     let file = out.map(open).transpose()?;
     let names = Names::of_groups(api).await?;

@@ -3,13 +3,14 @@
 use std::fmt::Write as _;
 use std::io::{IsTerminal as _, Read as _};
 
+use anyhow::ensure;
 use roadstead_api::{Cause, Story, Why, WhyQuery, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
 use roadstead_cli_common::text_forms::{LINE_WIDTH, UNKNOWN, wrapped};
 use roadstead_proto::records::story::search_terms::SearchTerms;
 
-use crate::error::{ClientError, InputError, Result};
+use crate::error::{InputError, Result};
 use crate::output::{Column, CommandOutput, cell, optional, rows, short_image, time};
 
 pub(crate) const LONG_ABOUT: &str = "\
@@ -53,7 +54,11 @@ fn search_terms(text: &[String]) -> Result<SearchTerms, InputError> {
     }
     let terms = SearchTerms::of(&text);
     if has_text && terms.is_empty() {
-        return Err(InputError::NoSearchTerms);
+        return Err(InputError::Invalid(
+            "the text has no request ID, no image and no known message of a client; \
+             give the image instead, such as alpine:3.20"
+                .to_owned(),
+        ));
     }
     Ok(terms)
 }
@@ -69,7 +74,8 @@ pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result
         text.push_str("\nThe metadata has no quorum, so the newest requests at other gateways are missing.\n");
     }
     say(CommandOutput::new(text, why.into_json()));
-    if is_found { Ok(()) } else { Err(ClientError::NoCause) }
+    ensure!(is_found, "no cause was found; `roadstead image explain IMAGE` shows what a pull would do now");
+    Ok(())
 }
 
 fn image(story: &Story) -> String {

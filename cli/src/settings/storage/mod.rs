@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use roadstead_base::config::Redirects;
 use roadstead_cli_common::text_forms::DurationText;
 use roadstead_proto::configuration::registry::RegionId;
-use roadstead_storage::config::{Azure, Backend, Cloud, Config, ConfigError, Gcs, S3, S3Credentials, Service};
+use roadstead_storage::config::{Azure, Backend, Cloud, Config, Gcs, S3, S3Credentials, Service};
 use roadstead_storage::local_files::ca_file::CaFile;
 
-use super::secret_reference::{SecretError, SecretReference, Variable};
+use super::secret_reference::{SecretReference, Variable};
 use super::storage_options::{
     AzureOptions, GcsOptions, RedirectMode, RedirectOptions, RegionBucket, S3Options, StorageOptions, is_default,
 };
@@ -33,49 +34,8 @@ pub(crate) struct StorageSettings {
     pub(crate) regions: BTreeMap<RegionId, Cloud>,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum StorageSettingsError {
-    #[error("[storage.{0}] and [storage.{1}] are both set; blobs are stored in one bucket, so remove one of them")]
-    Several(&'static str, &'static str),
-    #[error("[storage.regions] has `{0}`, which is not a region: {1}")]
-    Region(String, String),
-    #[error("[storage.regions.{0}] has no bucket; add [storage.regions.{0}.s3], .gcs or .azure")]
-    RegionWithoutBucket(RegionId),
-    #[error("[storage.regions.{region}]: {source}")]
-    OfRegion { region: RegionId, source: Box<StorageSettingsError> },
-    #[error(transparent)]
-    Secret(#[from] SecretError),
-    #[error(
-        "[storage.s3] has an `access_key_id` but no secret; add `secret_access_key_file` or `secret_access_key_env`"
-    )]
-    NoSecret,
-    #[error("[storage.s3] has a secret access key but no `access_key_id`; add it")]
-    NoAccessKeyId,
-    #[error("cannot read the certificates of `ca` in [storage] from {}", path.display())]
-    Ca { path: PathBuf, source: std::io::Error },
-    /// The storage crate rejects the configuration.
-    #[error(transparent)]
-    Config(#[from] ConfigError),
-    #[error("[storage.redirect] needs a bucket; configure one, or set mode = \"never\"")]
-    RedirectWithoutBucket,
-    #[error(
-        "[storage.redirect] needs `networks`: those whose clients reach the bucket, such as [\"10.0.0.0/8\"]; for all \
-         clients [\"0.0.0.0/0\", \"::/0\"]"
-    )]
-    NoNetworks,
-    #[error(
-        "the expiry of [storage.redirect] is {0}; it must be from {min} to {max}",
-        min = DurationText(REDIRECT_EXPIRY_MIN),
-        max = DurationText(REDIRECT_EXPIRY_MAX)
-    )]
-    Expiry(DurationText),
-}
-
 /// Validates the options and reads the secrets.
-pub(crate) fn resolve(
-    options: &StorageOptions,
-    variable: Variable<'_>,
-) -> Result<StorageSettings, StorageSettingsError> {
+pub(crate) fn resolve(options: &StorageOptions, variable: Variable<'_>) -> Result<StorageSettings> {
     let StorageOptions { s3, gcs, azure, redirect, regions } = options;
     let is_redirected = redirect.mode == RedirectMode::Auto;
     let public_endpoint = redirect.endpoint.clone().filter(|_| is_redirected);
@@ -88,36 +48,39 @@ pub(crate) fn resolve(
     Ok(StorageSettings { bucket, redirects, regions })
 }
 
-fn region(name: &str, table: &RegionBucket, variable: Variable<'_>) -> Result<(RegionId, Cloud), StorageSettingsError> {
+fn region(name: &str, table: &RegionBucket, variable: Variable<'_>) -> Result<(RegionId, Cloud)> {
     let region: RegionId =
-        name.parse().map_err(|error| StorageSettingsError::Region(name.to_owned(), format!("{error}")))?;
+        name.parse().map_err(|error| anyhow!("[storage.regions] has `{name}`, which is not a region: {error}"))?;
     let bucket = bucket(&table.s3, &table.gcs, &table.azure, variable).and_then(|bucket| {
         bucket.iter().try_for_each(validate)?;
         Ok(bucket)
     });
     match bucket {
         Ok(Some(bucket)) => Ok((region, bucket)),
-        Ok(None) => Err(StorageSettingsError::RegionWithoutBucket(region)),
-        Err(error) => Err(StorageSettingsError::OfRegion { region, source: Box::new(error) }),
+        Ok(None) => {
+            bail!("[storage.regions.{region}] has no bucket; add [storage.regions.{region}.s3], .gcs or .azure")
+        }
+        Err(error) => Err(error.context(format!("[storage.regions.{region}]"))),
     }
 }
 
-fn validate(bucket: &Cloud) -> Result<(), StorageSettingsError> {
+fn validate(bucket: &Cloud) -> Result<()> {
     let backend = Backend::Cloud(Box::new(bucket.clone()));
     Ok(Config { backend, ..Config::local("unused") }.validate()?)
 }
 
 /// The configured bucket, if there is one. More than one is an error.
-fn bucket(
-    s3: &S3Options,
-    gcs: &GcsOptions,
-    azure: &AzureOptions,
-    variable: Variable<'_>,
-) -> Result<Option<Cloud>, StorageSettingsError> {
+fn bucket(s3: &S3Options, gcs: &GcsOptions, azure: &AzureOptions, variable: Variable<'_>) -> Result<Option<Cloud>> {
+    let several = |first, second| {
+        anyhow!(
+            "[storage.{first}] and [storage.{second}] are both set; blobs are stored in one bucket, so \
+             remove one of them"
+        )
+    };
     match (!is_default(s3), !is_default(gcs), !is_default(azure)) {
-        (true, true, _) => Err(StorageSettingsError::Several("s3", "gcs")),
-        (true, _, true) => Err(StorageSettingsError::Several("s3", "azure")),
-        (_, true, true) => Err(StorageSettingsError::Several("gcs", "azure")),
+        (true, true, _) => Err(several("s3", "gcs")),
+        (true, _, true) => Err(several("s3", "azure")),
+        (_, true, true) => Err(several("gcs", "azure")),
         (true, ..) => s3_bucket(s3.clone(), variable).map(Some),
         (_, true, _) => gcs_bucket(gcs.clone()).map(Some),
         (.., true) => azure_container(azure.clone(), variable).map(Some),
@@ -125,15 +88,23 @@ fn bucket(
     }
 }
 
-fn redirects(redirect: &RedirectOptions, has_bucket: bool) -> Result<Redirects, StorageSettingsError> {
+fn redirects(redirect: &RedirectOptions, has_bucket: bool) -> Result<Redirects> {
     if !has_bucket {
-        return Err(StorageSettingsError::RedirectWithoutBucket);
+        bail!("[storage.redirect] needs a bucket; configure one, or set mode = \"never\"");
     }
     if redirect.networks.is_empty() {
-        return Err(StorageSettingsError::NoNetworks);
+        bail!(
+            "[storage.redirect] needs `networks`: those whose clients reach the bucket, such as \
+             [\"10.0.0.0/8\"]; for all clients [\"0.0.0.0/0\", \"::/0\"]"
+        );
     }
     if !(REDIRECT_EXPIRY_MIN..=REDIRECT_EXPIRY_MAX).contains(&redirect.expiry.0) {
-        return Err(StorageSettingsError::Expiry(redirect.expiry));
+        bail!(
+            "the expiry of [storage.redirect] is {}; it must be from {} to {}",
+            redirect.expiry,
+            DurationText(REDIRECT_EXPIRY_MIN),
+            DurationText(REDIRECT_EXPIRY_MAX)
+        );
     }
     Ok(Redirects {
         min_size: redirect.min_size.0,
@@ -142,7 +113,7 @@ fn redirects(redirect: &RedirectOptions, has_bucket: bool) -> Result<Redirects, 
     })
 }
 
-fn s3_bucket(s3: S3Options, variable: Variable<'_>) -> Result<Cloud, StorageSettingsError> {
+fn s3_bucket(s3: S3Options, variable: Variable<'_>) -> Result<Cloud> {
     let secret = SecretReference {
         table: "[storage.s3]",
         key: "secret_access_key",
@@ -152,8 +123,10 @@ fn s3_bucket(s3: S3Options, variable: Variable<'_>) -> Result<Cloud, StorageSett
     };
     let credentials = match (s3.access_key_id, secret.read(variable)?) {
         (None, None) => None,
-        (Some(_), None) => return Err(StorageSettingsError::NoSecret),
-        (None, Some(_)) => return Err(StorageSettingsError::NoAccessKeyId),
+        (Some(_), None) => bail!(
+            "[storage.s3] has an `access_key_id` but no secret; add `secret_access_key_file` or `secret_access_key_env`"
+        ),
+        (None, Some(_)) => bail!("[storage.s3] has a secret access key but no `access_key_id`; add it"),
         (Some(access_key_id), Some(secret_access_key)) => Some(S3Credentials { access_key_id, secret_access_key }),
     };
     let service = Service::S3(S3 {
@@ -165,12 +138,12 @@ fn s3_bucket(s3: S3Options, variable: Variable<'_>) -> Result<Cloud, StorageSett
     cloud(service, s3.prefix, s3.endpoint, s3.allow_http, s3.ca)
 }
 
-fn gcs_bucket(gcs: GcsOptions) -> Result<Cloud, StorageSettingsError> {
+fn gcs_bucket(gcs: GcsOptions) -> Result<Cloud> {
     let service = Service::Gcs(Gcs { bucket: gcs.bucket.unwrap_or_default(), credentials_file: gcs.credentials_file });
     cloud(service, gcs.prefix, gcs.endpoint, gcs.allow_http, gcs.ca)
 }
 
-fn azure_container(azure: AzureOptions, variable: Variable<'_>) -> Result<Cloud, StorageSettingsError> {
+fn azure_container(azure: AzureOptions, variable: Variable<'_>) -> Result<Cloud> {
     let account_key = SecretReference {
         table: "[storage.azure]",
         key: "account_key",
@@ -192,9 +165,12 @@ fn cloud(
     endpoint: Option<String>,
     allow_http: Option<bool>,
     ca: Option<PathBuf>,
-) -> Result<Cloud, StorageSettingsError> {
+) -> Result<Cloud> {
     let certificates = ca
-        .map(|path| CaFile::read(path.clone()).map_err(|source| StorageSettingsError::Ca { path, source }))
+        .map(|path| {
+            CaFile::read(path.clone())
+                .with_context(|| format!("cannot read the certificates of `ca` in [storage] from {}", path.display()))
+        })
         .transpose()?;
     Ok(Cloud {
         service,

@@ -4,7 +4,7 @@ use super::*;
 
 const S3: &str = "[s3]\nbucket = 'images'\nendpoint = 'https://s3.example'\n";
 
-fn with(text: &str) -> Result<StorageSettings, StorageSettingsError> {
+fn with(text: &str) -> Result<StorageSettings> {
     let options = toml::from_str(text).unwrap();
     resolve(&options, &|name| (name == "KEY").then(|| "hunter2\n".into()))
 }
@@ -85,7 +85,7 @@ fn what_cannot_be_is_a_sentence_without_secrets() {
         ),
         (credentials("[redirect]\nmode = 'auto'\nnetworks = ['::/0']\nendpoint = 'x'"), "the public endpoint of"),
     ] {
-        let error = with(&text).unwrap_err().to_string();
+        let error = format!("{:#}", with(&text).unwrap_err());
         assert!(error.contains(part), "{error}");
         assert!(!error.contains("hunter2"), "{error}");
     }
@@ -116,7 +116,7 @@ proptest! {
             }
             // A message may contain the name of a variable, but no value.
             Err(error) => {
-                prop_assert!(!error.to_string().replace("variable hunter2", "").contains("hunter2"), "{}", error);
+                prop_assert!(!format!("{error:#}").replace("variable hunter2", "").contains("hunter2"), "{}", error);
             }
         }
     }

@@ -15,7 +15,7 @@ fn rules(value: &Value) -> Vec<Rule> {
     serde_json::from_value(value.clone()).unwrap_or_default()
 }
 
-/// Hides the pins and releases that were made by hand, so that Terraform does not show them as drift. Returns `actual`,
+/// Hides the pins that were made by hand, so that Terraform does not show them as drift. Returns `actual`,
 /// the rules on the server, without those that are not in the `state`. An import has no state, and keeps all.
 fn without_manual(state: &Value, actual: Value) -> Value {
     let declared = rules(state);
@@ -29,7 +29,7 @@ impl Resource for Rules {
     fn schema(&self) -> Schema {
         Schema {
             name: "rules",
-            description: "The rules and pins of a group, which hold in all its registries. Pins and releases that were made elsewhere are left alone.",
+            description: "The rules and pins of a group, which hold in all its registries. Pins that were made elsewhere are left alone.",
             attributes: vec![
                 Attribute::group("The group."),
                 Attribute::of(&spec::RULES, "rules").managing(without_manual),
@@ -63,7 +63,7 @@ impl Resource for Rules {
         self.update(server, group, &Object::new(), settings).await
     }
 
-    /// Also removes the pins and releases that were declared before, and are not now.
+    /// Also removes the pins that were declared before, and are not now.
     async fn update(&self, server: &Server<'_>, id: u64, prior: &Object, settings: &Object) -> Result<Object, Failure> {
         let current = existing(self, server, id).await?;
         let [current, before, declared] = [&current, prior, settings].map(|object| rules(field(object, "rules")));

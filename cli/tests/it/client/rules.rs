@@ -54,6 +54,30 @@ async fn one_command_rolls_a_tag_back_and_the_next_apply_leaves_that_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_recall_overrules_a_pin_and_its_digest_is_left_out_of_the_pulled_images() {
+    let (console, newer) = with_moved_tag().await;
+    let older = console.world.image.digest();
+    assert_eq!(served(&console).await, newer);
+    let pulled = |digest| format!("{}@{digest}\n", console.world.full_name(IMAGE));
+    console.until(|| console.does(&["image", "list", "--pulled"]).contains(&pulled(newer.as_str()))).await;
+    console.does(&["tag", "pin", IMAGE, &newer, "--reason", "it works"]);
+    console.does(&["group", "create", "other"]);
+
+    let file = console.world.write("advisory.txt", &format!("\u{feff}# From the advisory\r\napp@{newer}\r\n"));
+    let recalled = console.does(&["image", "recall", "--file", &file, "--reason", "it is poisoned"]);
+    assert!(recalled.contains("the group `default`, but not in other groups"), "{recalled}");
+    assert!(recalled.contains(&format!("went back to {older}")), "{recalled}");
+    assert_eq!(console.does(&["image", "list", "--pulled"]), pulled(older));
+    assert!(console.does(&["image", "who", &newer["sha256:".len()..]]).contains("(recalled)"));
+    assert!(console.fails(1, &["image", "who", &newer[7..19]]).contains("64 hexadecimal digits"));
+
+    console.does(&["tag", "unpin", IMAGE]);
+    assert!(console.fails(1, &["tag", "pin", IMAGE, &newer, "--reason", "x"]).contains("is recalled"));
+    console.does(&["image", "recall", "--undo", &newer, older]);
+    assert_eq!(served(&console).await, newer);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_pin_holds_in_all_registries_of_the_group() {
     let (console, _) = with_moved_tag().await;
     console.does(&["registry", "create", "ci"]);

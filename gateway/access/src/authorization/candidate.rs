@@ -6,7 +6,7 @@ use roadstead_base::limits::concurrency::{ClientKey, RequestSlots};
 use roadstead_base::telemetry::steps;
 use roadstead_metadata::snapshot::RegistryView;
 use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::configuration::rule::{Choice, ImageRules, Notice};
+use roadstead_proto::configuration::rule::{ImageRules, Notice, Pin, Refused};
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
@@ -87,7 +87,7 @@ impl Candidate {
     }
 
     /// The pin of the tag. A pinned candidate has only upstreams of one host.
-    pub fn pin(&self) -> Option<Choice<'_>> {
+    pub fn pin(&self) -> Option<Pin<'_>> {
         self.rules.first()?.pin(self.tag()?)
     }
 
@@ -99,6 +99,11 @@ impl Candidate {
     /// The rule that refuses the image if `upstream` turns out to have it.
     pub fn denial_at(&self, upstream: UpstreamId) -> Option<Denial> {
         Some(Denial::of_group(self.rules_at(upstream)?.denial(self.tag())?, Some(upstream)))
+    }
+
+    /// The refusal of a digest from `upstream`, if it is recalled or withdrawn.
+    pub fn blocking(&self, upstream: UpstreamId, digest: Digest) -> Option<Denial> {
+        Some(Denial::of_choice(Refused::Blocked(self.rules_at(upstream)?.blocking(digest)?), upstream))
     }
 
     /// The full name at the first upstream, with the tag.

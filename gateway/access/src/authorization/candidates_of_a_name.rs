@@ -49,7 +49,7 @@ pub fn candidates(
     now: Timestamp,
 ) -> Result<Candidates, NoCandidate> {
     let registry = access.registry;
-    let rules = ClientRules::new(&registry.rules, &registry.registry.name, || access.account(), now);
+    let rules = registry.rules_for(|| access.account(), now);
     let mut list = ListBuilder::new(registry, request.digest().is_some());
     let candidate = |(view, repository)| Candidate {
         permit: Permit::new(view, repository),
@@ -154,9 +154,9 @@ impl<'a> ListBuilder<'a> {
         let with_name =
             |denial: Denial| Arc::new(denial.of_replacement(whole.replaced.as_ref().map(|_| whole.full_name())));
         self.excluded = self.excluded.take().or(excluded.map(with_name));
-        if rules.is_empty() {
+        if let Some(rules) = rules.of_any_images(view.upstreams.len()) {
             self.has_allowed |= !view.upstreams.is_empty();
-            self.push(&whole, view, Vec::new());
+            self.push(&whole, view, rules);
             return ControlFlow::Continue(());
         }
         let mut asked: Vec<(Arc<UpstreamView>, ImageRules)> = Vec::new();
@@ -171,7 +171,7 @@ impl<'a> ListBuilder<'a> {
                 }
             }
             let of_list = whole.reference.is_none().then(|| of_image.replacing_all_tags()).flatten();
-            match of_list.or_else(|| of_image.verdict(tag)) {
+            match of_list.or_else(|| of_image.denying_or_replacing(tag)) {
                 Some(rule) if rule.rule.replacement_name().is_some() => {
                     self.push_some(&whole, &view, asked);
                     match replacement(self.registry, &whole, &name, rule, &of_image) {

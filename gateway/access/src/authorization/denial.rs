@@ -5,14 +5,15 @@ use std::fmt;
 use roadstead_api::REFUSED_BY_GROUP;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::configuration::rule::{Effect, GroupRule, Held, Rule, time_text};
+use roadstead_proto::configuration::rule::{Effect, GroupRule, Held, Refused, Rule, time_text};
+use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::time::Timestamp;
 
 /// The maximum length of a rule's text in the statistics of refused pulls, in characters.
 const COUNTED_RULE_MAX: usize = 400;
 
 /// The reason why a rule refuses a pull. Its `Display` text is shown to the client.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Denial {
     /// The name of the upstream that has the rule. `None` for a rule of the group.
     upstream: Option<String>,
@@ -25,6 +26,8 @@ pub struct Denial {
     pub held_until: Option<Timestamp>,
     /// The name of the replacement image, if a rule replaced the requested image and that replacement was denied.
     replacement: Option<String>,
+    /// The recall or withdrawal, if that and no rule is the reason.
+    verdict: Option<Box<Verdict>>,
 }
 
 /// Identifies the rule that refused a pull, for the statistics of refused pulls.
@@ -42,18 +45,29 @@ impl Denial {
         let settings = &view.upstream.settings;
         let rule = rule.and_then(|at| Some((at + 1, settings.rules.as_slice().get(at)?.clone())));
         let upstream = Some(settings.name.clone());
-        Self { upstream, source: Some(view.upstream.id), rule, held_until: None, replacement: None }
+        Self { upstream, source: Some(view.upstream.id), rule, ..Self::default() }
     }
 
     pub(super) fn of_group(rule: &GroupRule, source: Option<UpstreamId>) -> Self {
         let rule = Some((rule.number, rule.rule.clone()));
-        Self { upstream: None, source, rule, held_until: None, replacement: None }
+        Self { source, rule, ..Self::default() }
     }
 
     /// Creates the denial of an image that is too new: a cooldown rule withholds images until they reach a minimum age.
     /// `source` is the upstream that has the image.
     pub fn of_cooldown(held: Held<'_>, source: UpstreamId) -> Self {
         Self { held_until: Some(held.until), ..Self::of_group(held.rule, Some(source)) }
+    }
+
+    /// Creates the denial of an image from `source` that has no acceptable digest.
+    pub fn of_choice(refused: Refused<'_>, source: UpstreamId) -> Self {
+        match refused {
+            Refused::Held(held) => Self::of_cooldown(held, source),
+            Refused::Unconfirmed(rule) => Self::of_group(rule, Some(source)),
+            Refused::Blocked(verdict) => {
+                Self { source: Some(source), verdict: Some(Box::new(verdict.clone())), ..Self::default() }
+            }
+        }
     }
 
     /// Creates the denial for a tag that `rule` pins to a fixed digest. It is used if neither the cache nor an upstream
@@ -75,7 +89,8 @@ impl Denial {
 impl From<&Denial> for RuleRefusal {
     fn from(denial: &Denial) -> Self {
         let rule = match (&denial.rule, &denial.upstream) {
-            (None, _) => "no allow rule matches".to_owned(),
+            (None, Some(_)) => "no allow rule matches".to_owned(),
+            (None, None) => format!("{REFUSED_BY_GROUP}recalled or withdrawn digests"),
             (Some((_, rule)), Some(_)) => rule.to_string(),
             (Some((_, rule)), None) => format!("{REFUSED_BY_GROUP}{rule}"),
         };
@@ -88,6 +103,9 @@ impl fmt::Display for Denial {
         if let Some(image) = &self.replacement {
             write!(f, "it is replaced by {image}, and ")?;
         }
+        if let Some(verdict) = &self.verdict {
+            return verdict.fmt(f);
+        }
         let owner = self.upstream.as_ref().map_or_else(|| "the group".to_owned(), |name| format!("upstream `{name}`"));
         let Some((position, rule)) = &self.rule else { return write!(f, "no rule of {owner} allows it") };
         let named = format!("rule {position} of {owner} ({rule})");
@@ -98,6 +116,9 @@ impl fmt::Display for Denial {
             }
             None if rule.effect == Effect::Pin => {
                 return write!(f, "{named} pins it to a digest that is neither cached nor at an upstream");
+            }
+            None if rule.effect == Effect::Cooldown => {
+                return write!(f, "{named} has held it, and its upstream does not confirm that it still exists");
             }
             None => write!(f, "{named} forbids it")?,
         }

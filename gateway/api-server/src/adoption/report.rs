@@ -11,7 +11,6 @@ use roadstead_api::{
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
-use roadstead_proto::configuration::team::team;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::records::statistics::Counts;
@@ -44,6 +43,7 @@ enum Lookup {
 /// Accumulates the report on the adoption of hardened images, one week of pulls at a time.
 pub struct AdoptionReport<'a> {
     lists: &'a TagLists,
+    configuration: &'a Configuration,
     wait_until: Instant,
     work: WorkLimit,
     groups: HashMap<GroupId, GroupUpstreams>,
@@ -69,6 +69,7 @@ impl<'a> AdoptionReport<'a> {
         groups.retain(|id, _| group.is_none_or(|group| group == *id));
         Self {
             lists,
+            configuration,
             wait_until: Instant::now() + LISTS_WAIT,
             work: WorkLimit::default(),
             is_complete: groups.values().all(GroupUpstreams::is_fully_searched),
@@ -88,7 +89,12 @@ impl<'a> AdoptionReport<'a> {
     }
 
     /// Adds a week. Weeks must be added from the newest to the oldest.
-    pub async fn add(&mut self, week: WeekOfPulls) {
+    pub async fn add(&mut self, mut week: WeekOfPulls) {
+        // A runner that already has the image only looks up its tag, but its team uses the image all the same.
+        week.pulls.append(&mut week.lookups);
+        for AccountPulls { counts, .. } in &mut week.pulls {
+            counts.pulls = counts.pulls.max(counts.tag_lookups);
+        }
         self.look_up(&week.pulls).await;
         let counts = AdoptionCounts::default();
         self.weeks.push(AdoptionWeek { from: week.from.to_string(), to: week.to.to_string(), counts });
@@ -121,7 +127,7 @@ impl<'a> AdoptionReport<'a> {
                 replaceable_pulls: if is_replaceable { requests(counts) } else { 0 },
             };
             self.weeks[position].counts = sum(self.weeks[position].counts, pulls);
-            self.add_to_team(image.group, team(&account), position, pulls);
+            self.add_to_team(image.group, &self.configuration.team(image.group, &account), position, pulls);
             if is_replaceable {
                 let key = (image, registry, account);
                 if self.replaceable.len() < PRINCIPALS_MAX || self.replaceable.contains_key(&key) {
@@ -186,7 +192,7 @@ impl<'a> AdoptionReport<'a> {
             total: self.weeks.iter().map(|week| week.counts).fold(AdoptionCounts::default(), sum),
             teams: teams(self.teams, self.weeks.len()),
             weeks: self.weeks.into_iter().rev().collect(),
-            images: images(self.replaceable, &self.lookups),
+            images: images(self.replaceable, &self.lookups, self.configuration),
             unchecked_images: self.lookups.values().filter(|lookup| matches!(lookup, Lookup::Unchecked)).count() as u64,
             failed_images: self.lookups.values().filter(|lookup| matches!(lookup, Lookup::Failed)).count() as u64,
             is_complete: self.is_complete,
@@ -255,6 +261,7 @@ fn teams(by_team: HashMap<(GroupId, String), Vec<AdoptionCounts>>, week_count: u
 fn images(
     replaceable: HashMap<(PulledImage, RegistryId, String), Counts>,
     lookups: &HashMap<PulledImage, Lookup>,
+    configuration: &Configuration,
 ) -> Vec<ReplaceableImage> {
     let mut by_image = BTreeMap::<(PulledImage, RegistryId), Vec<(String, Counts)>>::new();
     for ((image, registry, account), counts) in replaceable {
@@ -268,7 +275,8 @@ fn images(
         for (_, counts) in &accounts {
             total.add(*counts);
         }
-        let teams: BTreeSet<&str> = accounts.iter().map(|(account, _)| team(account)).collect();
+        let team = |account: &str| configuration.team(image.group, account);
+        let teams: BTreeSet<_> = accounts.iter().map(|(account, _)| team(account)).collect();
         images.push(ReplaceableImage {
             group_id: image.group.0,
             registry_id: registry.0,
@@ -281,8 +289,11 @@ fn images(
             pulls: total.pulls,
             refused: total.refused_pulls,
             last_pulled_at: Timestamp(total.last_pulled_at).into(),
-            teams: teams.into_iter().map(str::to_owned).collect(),
-            principals: accounts.iter().map(|(account, counts)| principal_pulls(account, *counts)).collect(),
+            teams: teams.into_iter().collect(),
+            principals: accounts
+                .iter()
+                .map(|(account, counts)| principal_pulls(team(account), account, *counts))
+                .collect(),
         });
     }
     images.sort_by_key(|image| Reverse(image.pulls.saturating_add(image.refused)));

@@ -4,7 +4,7 @@
 use roadstead_api::{Adoption, AppliedRule};
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
-use roadstead_proto::configuration::rule::{ClientRules, Effect, ImageRules};
+use roadstead_proto::configuration::rule::{Effect, ImageRules};
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::time::Timestamp;
 
@@ -21,7 +21,7 @@ pub async fn add(adoption: &mut Adoption, snapshot: &Snapshot, now: Timestamp) {
         let tag = image.tag.as_ref().and_then(|tag| tag.parse().ok());
         for one in &mut image.principals {
             let find_rule = || {
-                let rules = ClientRules::new(&view.rules, &view.registry.name, || one.principal.clone(), now);
+                let rules = view.rules_for(|| one.principal.clone(), now);
                 one.rule = applied(&rules.of_image(&image.name), &image.name, tag.as_ref());
             };
             adoption.is_complete &= work.run(find_rule).await.is_some();
@@ -30,7 +30,7 @@ pub async fn add(adoption: &mut Adoption, snapshot: &Snapshot, now: Timestamp) {
 }
 
 fn applied(rules: &ImageRules, name: &str, tag: Option<&Tag>) -> Option<AppliedRule> {
-    let found = rules.verdict(tag).or_else(|| Some(rules.warning(tag)?.0))?;
+    let found = rules.denying_or_replacing(tag).or_else(|| Some(rules.warning(tag)?.0))?;
     let rule = &found.rule;
     let replacement = found.replacement(name).zip(found.replacement_tag().or(tag));
     matches!(rule.effect, Effect::Deny | Effect::Replace | Effect::Warn).then(|| AppliedRule {

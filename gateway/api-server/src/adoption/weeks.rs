@@ -2,7 +2,6 @@
 
 use roadstead_api::PrincipalPulls;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
-use roadstead_proto::configuration::team::team;
 use roadstead_proto::day::Day;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::records::statistics::{Counts, StatisticsPage, StatisticsRow};
@@ -81,10 +80,10 @@ pub(super) fn requests(counts: Counts) -> u64 {
     counts.pulls.saturating_add(counts.refused_pulls)
 }
 
-pub(crate) fn principal_pulls(account: &str, counts: Counts) -> PrincipalPulls {
+pub(crate) fn principal_pulls(team: String, account: &str, counts: Counts) -> PrincipalPulls {
     PrincipalPulls {
         principal: account.to_owned(),
-        team: team(account).to_owned(),
+        team,
         pulls: counts.pulls,
         refused: counts.refused_pulls,
         last_pulled_at: Timestamp(counts.last_pulled_at).into(),
@@ -106,20 +105,6 @@ mod tests {
         ] {
             let found: Vec<_> = weeks(Day(today), days).into_iter().map(|(from, to)| (from.0, to.0)).collect();
             assert_eq!(found, expected, "{today} {days}");
-        }
-    }
-
-    #[test]
-    fn a_team_is_the_first_part_of_a_project() {
-        for (account, expected) in [
-            ("job:shop/checkout", "shop"),
-            ("job:shop/web/cart", "shop"),
-            ("job:system:serviceaccount:builds:runner", "builds"),
-            ("job:nightly", "nightly"),
-            ("token:shop/ci", "token:shop/ci"),
-            ("anonymous", "anonymous"),
-        ] {
-            assert_eq!(team(account), expected);
         }
     }
 

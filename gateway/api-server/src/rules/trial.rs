@@ -7,10 +7,8 @@ use std::collections::{BTreeMap, HashSet};
 use roadstead_api::{DeniedImage, RuleTrial};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{Group, UpstreamId};
-use roadstead_proto::configuration::rule::{
-    ClientRules, Effect, GroupRules, Rule, Rules, RulesError, TeamPattern, UpstreamPolicy,
-};
-use roadstead_proto::configuration::team::team;
+use roadstead_proto::configuration::rule::{ClientRules, Effect, GroupRules, Rule, Rules, RulesError, UpstreamPolicy};
+use roadstead_proto::configuration::team::TeamPattern;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::records::statistics::Counts;
 use roadstead_proto::time::Timestamp;
@@ -74,14 +72,15 @@ impl<'a> RuleTrialReport<'a> {
         // The new rule is put first, so that a validation error refers to it as "rule 1". The endpoint that really adds
         // a rule reports the same number.
         let rules = GroupRules::new([vec![rule.clone()], others.to_vec()].concat())?;
+        let teams = group.teams.clone();
         let applies = move |AccountPulls { image, registry, account, .. }: &AccountPulls| {
             let registry = configuration.registry(*registry).map_or("", |registry| &registry.name);
-            let rules =
-                ClientRules::new(&rules, registry, || account.clone(), at).of_image(&full_name(configuration, image));
+            let rules = ClientRules::new(&rules, &teams, registry, || account.clone(), at)
+                .of_image(&full_name(configuration, image));
             let tag = image.tag.as_ref();
             let deciding = match rule.effect {
-                Effect::Deny | Effect::Replace => rules.verdict(tag),
-                _ if rules.verdict(tag).is_some() => None,
+                Effect::Deny | Effect::Replace => rules.denying_or_replacing(tag),
+                _ if rules.denying_or_replacing(tag).is_some() => None,
                 Effect::Pin => tag.and_then(|tag| rules.pin(tag)).map(|pin| pin.rule),
                 effect => rules.deciding(effect, tag, at),
             };
@@ -120,7 +119,9 @@ impl<'a> RuleTrialReport<'a> {
                 continue;
             }
             let examine = || {
-                self.unseen.retain(|team| !team.matches(&pulls.account));
+                self.unseen.retain(|team| {
+                    !team.selects(&pulls.account, &self.configuration.team(pulls.image.group, &pulls.account))
+                });
                 (self.applies)(&pulls)
             };
             let Some(applies) = self.work.run(examine).await else {
@@ -145,13 +146,14 @@ impl<'a> RuleTrialReport<'a> {
     pub fn finish(self, days: u32) -> RuleTrial {
         let keys = || self.refused.keys();
         let principals: HashSet<_> = keys().map(|(image, account)| (image.group, account)).collect();
-        let teams: HashSet<_> = keys().map(|(image, account)| (image.group, team(account))).collect();
+        let teams: HashSet<_> =
+            keys().map(|(image, account)| (image.group, self.configuration.team(image.group, account))).collect();
         let images: HashSet<_> = keys().map(|(image, _)| (&image.repository, &image.tag)).collect();
         let refused = self.refused.iter().map(|((image, account), counts)| DeniedImage {
             group_id: image.group.0,
             image: full_name(self.configuration, image),
             tag: image.tag.as_ref().map(ToString::to_string),
-            by: principal_pulls(account, *counts),
+            by: principal_pulls(self.configuration.team(image.group, account), account, *counts),
         });
         let mut refused: Vec<DeniedImage> = refused.collect();
         refused.sort_by_key(|one| Reverse(one.by.pulls));

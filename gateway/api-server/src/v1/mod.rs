@@ -24,6 +24,8 @@ pub(super) fn routes() -> Vec<Route> {
         reports::images::routes(),
         maintenance::scrub_and_gc::routes(),
         diagnosis::last_pull_and_deletion::routes(),
+        reports::who_pulled::routes(),
+        maintenance::recall_and_release::routes(),
         settings::registries::routes(),
         settings::rules::routes(),
         reports::storage::routes(),

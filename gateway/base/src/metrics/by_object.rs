@@ -188,7 +188,6 @@ fn label_pair((name, value): (&str, &str)) -> LabelPair {
     pair
 }
 
-#[allow(clippy::cast_precision_loss, reason = "Prometheus has no other type of value")]
 fn metric(instrument: Instrument, labels: Vec<LabelPair>, series: &Series) -> Metric {
     let mut metric = Metric::from_label(labels);
     match instrument {

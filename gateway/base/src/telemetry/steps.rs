@@ -72,6 +72,12 @@ pub fn held(digest: impl Display, until: &str) -> Step {
     Step::new(format!("The newer image {digest} is held until {until}."))
 }
 
+pub fn held_is_unconfirmed(digest: impl Display) -> Step {
+    Step::new(format!(
+        "The cooldown of {digest} has ended. Until the upstream confirms that it still has that image, the tag keeps the older one."
+    ))
+}
+
 /// The sentence for a rule that excludes one of several upstreams from a pull.
 pub fn excluded(denial: impl Display) -> Step {
     Step::new(format!("An upstream is left out: {denial}."))

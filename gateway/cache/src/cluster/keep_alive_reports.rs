@@ -8,13 +8,16 @@
 //! are relative to when it was sent. A gateway can therefore restore the exact times when its own report comes back.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use roadstead_base::metrics::Running;
+use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_proto::cache::lease::GatewayId;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::metadata::fleet::{Fleet, Report};
 use roadstead_proto::time::Monotonic;
+use roadstead_records::statistics::Statistics;
 use roadstead_rpc::Identity;
 use roadstead_storage::disk_tier::DiskTier;
 use roadstead_upstream::UpstreamClient;
@@ -51,6 +54,10 @@ pub struct FleetReporter {
     /// The TLS certificates with which this gateway authenticates within the cluster.
     pub identity: Option<Identity>,
     pub failures: Arc<ClusterFailures>,
+    pub snapshots: Arc<Snapshots>,
+    pub statistics: Arc<Statistics>,
+    /// The revision of the configuration in the last report.
+    pub reported: AtomicU64,
 }
 
 impl FleetReporter {
@@ -59,7 +66,16 @@ impl FleetReporter {
         let at = self.clock.monotonic();
         let (released, read_objects) = self.objects.released();
         let (disk_bytes, disk_limit_bytes) = self.disk.as_ref().map(|disk| disk.usage()).unzip();
+        let configuration = self.snapshots.current().revision;
+        // After a recall, its author wants to know at once who has got the digest.
+        if self.reported.swap(configuration.0, Ordering::Relaxed) != configuration.0
+            && self.statistics.unsent_since().is_some()
+        {
+            self.statistics.send_soon();
+        }
         let mut report = Report {
+            configuration: self.snapshots.applied_revision().max(configuration),
+            unsent_since: self.statistics.unsent_since(),
             disk_bytes: disk_bytes.unwrap_or_default(),
             disk_limit_bytes,
             draining: self.draining.is_cancelled(),

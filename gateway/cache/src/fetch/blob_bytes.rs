@@ -11,7 +11,7 @@ use roadstead_proto::cache::entry::{BlobLocation, ObjectKey};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::records::story::{Cause, Step};
-use roadstead_storage::error::StorageError;
+use roadstead_storage::error::{StorageError, error_chain};
 use roadstead_upstream::error::{UpstreamAnswer, UpstreamFault};
 
 use super::blob_target::BlobTarget;
@@ -41,10 +41,8 @@ pub enum BodyFailure {
 impl BodyFailure {
     /// The failure that has caused the error of a response body, if any.
     pub fn of(error: &axum::Error) -> Option<&Self> {
-        let mut causes =
-            std::iter::successors(Some(error as &(dyn std::error::Error + 'static)), |error| error.source());
         // `io::Error::source` skips the error that the `io::Error` wraps, so `get_ref` is needed to reach it.
-        causes.find_map(|cause| cause.downcast_ref::<std::io::Error>()?.get_ref()?.downcast_ref())
+        error_chain(error).find_map(|cause| cause.downcast_ref::<std::io::Error>()?.get_ref()?.downcast_ref())
     }
 
     /// Describes the failure as a step in the trace of a pull.

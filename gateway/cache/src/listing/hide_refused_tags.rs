@@ -19,7 +19,7 @@ use crate::resolve::ServeError;
 const COMPARISONS_MAX: usize = 20_000;
 
 impl Lister {
-    /// The tags of a candidate, without denied tags, and without those that a strict cooldown is known to refuse.
+    /// The tags of a candidate, without denied tags, and without those that a strict cooldown or a recall is known to refuse.
     pub async fn tags(&self, candidate: &Candidate) -> Result<TagsList, ServeError> {
         let list = self.all_tags(&candidate.permit).await?;
         if let Some(denial) = candidate.denial_at(list.upstream) {
@@ -29,12 +29,14 @@ impl Lister {
         let checked = COMPARISONS_MAX.checked_div(rules.tag_filters()).unwrap_or(0);
         let mut refused: HashSet<_> =
             list.tags.iter().take(checked).filter(|tag| rules.denial(Some(tag)).is_some()).collect();
-        let newest =
-            if rules.is_strict() { self.newest(list.upstream, candidate.permit.repository()).await } else { None };
+        let newest = if rules.is_strict() || rules.has_verdicts() {
+            self.newest(list.upstream, candidate.permit.repository()).await
+        } else {
+            None
+        };
         for digests in newest.iter().flat_map(|newest| newest.tags.chunk_by(|one, other| one.tag == other.tag)) {
-            let history: Vec<_> =
-                digests.iter().map(|one| SeenDigest { digest: one.digest, first_seen_at: one.first_seen_at }).collect();
-            refused.extend(digests[0].tag.as_ref().filter(|tag| rules.choose(tag, &history).is_err()));
+            let history: Vec<_> = digests.iter().map(|one| SeenDigest::new(one.digest, one.first_seen_at)).collect();
+            refused.extend(digests[0].tag.as_ref().filter(|tag| rules.choose(tag, &history, &[]).is_err()));
         }
         let tags = list.tags.iter().filter(|tag| !refused.contains(tag)).cloned().collect();
         Ok(TagsList { tags, upstream: list.upstream, status: list.status })

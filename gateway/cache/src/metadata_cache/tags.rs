@@ -13,6 +13,7 @@ use roadstead_proto::cache::entry::TagEntry;
 use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::configuration::registry::{Registry, RegistryId};
 use roadstead_proto::epoch::{Epoch, Revision};
+use roadstead_proto::image::digest::Digest;
 use roadstead_proto::time::Timestamp;
 
 /// A shared handle to the in-memory state of a tag at one upstream.
@@ -83,6 +84,13 @@ impl CachedTag {
     /// Caches the answer for this tag that the upstream has just given to this gateway.
     pub fn set_entry(&self, entry: TagEntry) {
         self.replace_entry(entry, |new, known| new.upstream_epoch >= known.upstream_epoch);
+    }
+
+    /// Notes that the upstream has just confirmed a digest of the tag's history.
+    pub(crate) fn confirm(&self, digest: Digest, now: Timestamp) {
+        if let Some(entry) = &mut self.0.write().entry {
+            entry.history = entry.history.confirmed(digest, now);
+        }
     }
 
     /// Updates the tag from a metadata row, unless the entry in memory is newer. The two are compared by the time when

@@ -327,7 +327,7 @@ fn only_pulls_are_recorded() {
         (audited_pull("a/b:1", Method::GET), 404, true),
         (audited_pull("a/b:1", Method::GET), 401, false),
         (by_digest(Method::GET), 200, true),
-        (by_digest(Method::HEAD), 200, false),
+        (by_digest(Method::HEAD), 200, true),
         (blob(Method::GET), 206, true),
         (blob(Method::HEAD), 200, false),
     ] {

@@ -5,9 +5,7 @@ use http::Method;
 use super::record::AuditedPull;
 
 /// Whether a request is recorded as a pull. An authentication challenge is not: the client has not begun to pull.
-/// Neither is a HEAD of a blob, or of a manifest by digest. A HEAD of a tag is recorded, since containerd resolves
-/// the tag with it.
+/// Neither is a HEAD of a blob. A HEAD of a manifest is recorded, because a client that has the image sends nothing else.
 pub fn is_audited(pull: &AuditedPull, status: u16) -> bool {
-    let is_tag_lookup = pull.operation == "manifest" && pull.reference.tag().is_some();
-    (pull.method == Method::GET || is_tag_lookup) && status != 401
+    (pull.method == Method::GET || pull.operation == "manifest") && status != 401
 }

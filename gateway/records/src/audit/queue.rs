@@ -1,6 +1,7 @@
 //! Accepts audit records. A pull never waits here: if the queue is full, its record is dropped and counted.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use roadstead_access::authentication::Principal;
 use roadstead_proto::clock::Clock;
@@ -51,6 +52,8 @@ impl AuditEvent {
 
 /// Sends records to the writer task.
 pub struct AuditLog {
+    /// Set when a record finds no room in the queue, until the writer has noticed.
+    pub(super) has_dropped: Arc<AtomicBool>,
     events: mpsc::Sender<AuditEvent>,
     space: Arc<AuditSpace>,
     clock: Arc<dyn Clock>,
@@ -65,7 +68,7 @@ impl AuditLog {
         metrics: RecordMetrics,
     ) -> (Self, mpsc::Receiver<AuditEvent>) {
         let (events, records) = mpsc::channel(AUDIT_QUEUE);
-        (Self { events, space, clock, metrics }, records)
+        (Self { has_dropped: Arc::default(), events, space, clock, metrics }, records)
     }
 
     /// Records the end of a pull. `bytes` were sent since its previous record.
@@ -124,6 +127,7 @@ impl AuditLog {
         // signed-in clients.
         let has_room = event.is_signed_in() || self.events.capacity() > AUDIT_QUEUE / 4;
         if !has_room || self.events.try_send(event).is_err() {
+            self.has_dropped.store(true, Ordering::Relaxed);
             self.metrics.audit_dropped.add("queue", 1);
         }
     }

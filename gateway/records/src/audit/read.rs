@@ -12,7 +12,7 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use roadstead_api::{Record, RecordBody, RecordKind};
 use roadstead_proto::configuration::registry::GroupId;
-use roadstead_proto::configuration::team::team;
+use roadstead_proto::configuration::team::Teams;
 use roadstead_proto::image::filter::ImageFilter;
 use roadstead_proto::limits;
 use roadstead_proto::offload::offload;
@@ -79,6 +79,8 @@ pub struct AuditFilter {
     /// Filter by principal. The text matches a part of the principal's name, or a person's whole subject identifier.
     /// `team:NAME` matches a team.
     pub principal: Option<String>,
+    /// The teams of each group, by its ID.
+    pub teams: BTreeMap<u64, Teams>,
     /// Matches only pulls whose error contains this text. If `kind` is `Change`, it matches refused changes whose
     /// outcome contains the text.
     pub error: Option<String>,
@@ -119,7 +121,18 @@ impl AuditFilter {
             && matches(self.upstream, upstream)
             && self.image.as_ref().is_none_or(|image| matches_image(image, record))
             && self.error.as_ref().is_none_or(|text| has_error(record, self.kind, text))
-            && self.principal.as_ref().is_none_or(|text| matches_principal(text, record))
+            && self.principal.as_ref().is_none_or(|text| self.matches_principal(text, record))
+    }
+
+    fn matches_principal(&self, text: &str, record: &Record) -> bool {
+        let name = record.principal.short();
+        let Some(wanted) = text.strip_prefix("team:") else {
+            return record.principal.subject.as_deref() == Some(text)
+                || name.to_lowercase().contains(&text.to_lowercase());
+        };
+        // The name of a CI job is its account, a space and the job's number.
+        let account = name.split(' ').next().filter(|_| record.principal.kind == "job").unwrap_or(&name);
+        record.group_id.and_then(|group| self.teams.get(&group)).unwrap_or(&Teams::default()).of(account) == wanted
     }
 }
 
@@ -127,16 +140,6 @@ fn has_error(record: &Record, wanted: Option<RecordKind>, text: &str) -> bool {
     match &record.body {
         RecordBody::Pull(pull) => pull.error.as_ref().is_some_and(|error| error.contains(text)),
         RecordBody::Change(change) => wanted.is_some() && change.outcome != "ok" && change.outcome.contains(text),
-    }
-}
-
-fn matches_principal(text: &str, record: &Record) -> bool {
-    let name = record.principal.short();
-    match text.strip_prefix("team:") {
-        // The name of a CI job is its account, a space and the job's number. Only the account determines the team.
-        Some(wanted) if record.principal.kind == "job" => name.split(' ').next().map(team) == Some(wanted),
-        Some(wanted) => name == wanted,
-        None => record.principal.subject.as_deref() == Some(text) || name.to_lowercase().contains(&text.to_lowercase()),
     }
 }
 
@@ -152,9 +155,14 @@ fn matches_image(image: &ImageFilter, record: &Record) -> bool {
         name.split_at_checked(path + name[path..].find([':', '@'])?)
     });
     let suffix = format!("{separator}{}", pull.reference);
-    pull.name
-        .as_ref()
-        .map_or_else(|| image.matches(&pull.image, &suffix), |name| image.matches_full_name(name, &suffix))
+    let is_image = |suffix: &str| match &pull.name {
+        Some(name) => image.matches_full_name(name, suffix),
+        None => image.matches(&pull.image, suffix),
+    };
+    let answered =
+        pull.digest.as_ref().filter(|_| image.as_str().contains("sha256:") || image.as_str().contains("sha512:"));
+    is_image(&suffix)
+        || answered.is_some_and(|digest| is_image(&format!("@{digest}")))
         || requested.is_some_and(|(name, suffix)| image.matches_full_name(name, suffix))
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use roadstead_base::telemetry::log_limit::LogLimit;
@@ -57,6 +58,9 @@ pub struct AuditStorage {
 pub trait RequestObserver: Send + Sync {
     /// Called with each batch of requests. `records` are in the order in which the requests ended.
     fn observe(&mut self, records: &[&PullRecord], snapshot: &Snapshot);
+
+    /// Called after requests were dropped because the queue was full.
+    fn observe_loss(&mut self, _snapshot: &Snapshot) {}
 }
 
 /// The background tasks of the audit log.
@@ -78,6 +82,7 @@ pub(super) struct AuditWriter {
     space: Arc<AuditSpace>,
     gateway: String,
     observer: Box<dyn RequestObserver>,
+    has_dropped: Arc<AtomicBool>,
     snapshots: Arc<Snapshots>,
     clock: Arc<dyn Clock>,
     metrics: RecordMetrics,
@@ -111,7 +116,9 @@ pub fn open(
     };
     let spool = Some(spool);
     let merger = EventMerger::default();
-    let writer = AuditWriter { spool, merger, space, gateway, observer, snapshots, clock, metrics, segment_closed };
+    let has_dropped = Arc::clone(&log.has_dropped);
+    let writer =
+        AuditWriter { spool, merger, space, gateway, observer, has_dropped, snapshots, clock, metrics, segment_closed };
     Ok((Arc::new(log), AuditTasks { writer, events, uploader }, reader))
 }
 
@@ -169,6 +176,9 @@ impl AuditWriter {
         });
         let snapshot = self.snapshots.current();
         self.observer.observe(&pulls.collect::<Vec<_>>(), &snapshot);
+        if self.has_dropped.swap(false, Ordering::Relaxed) {
+            self.observer.observe_loss(&snapshot);
+        }
         let daily_max = self.space.daily_max();
         let encode = |event: &AuditEvent| encode(event, &self.gateway, &snapshot);
         let mut lines: Vec<SpoolLine> =

@@ -70,6 +70,10 @@ impl<B: Buffer> BatchSender<B> {
         self.unconfirmed.lock().iter().cloned().collect()
     }
 
+    pub fn has_unconfirmed(&self) -> bool {
+        !self.unconfirmed.lock().is_empty()
+    }
+
     /// Makes [`Self::run`] send without waiting for the interval.
     pub fn send_soon(&self) {
         self.due.notify_one();

@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use http::Method;
+use roadstead_access::authentication::Principal;
 use roadstead_base::memory::hasher::SeededHasher;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
@@ -53,9 +55,59 @@ impl<'a> RequestLabels<'a> {
     }
 }
 
+fn digest_row(registry: RegistryId, counts: Counts) -> StatisticsRow {
+    StatisticsRow {
+        series: Series::Digests.into(),
+        registry: Some(registry.0),
+        counts: Some(counts),
+        ..StatisticsRow::default()
+    }
+}
+
 impl ClientRequestCounter {
     pub fn new(statistics: Arc<Statistics>, metrics: RegistryMetrics) -> Self {
         Self { lookups: OpenLookups::default(), statistics, metrics }
+    }
+
+    /// Counts who has got which digest. An anonymous client is known by its address. Signatures are left out.
+    fn add_digests<'a>(&self, records: impl Iterator<Item = &'a PullRecord>) {
+        let mut sums: HashMap<_, Counts, SeededHasher> = HashMap::default();
+        for PullRecord { pull, outcome, at, is_partial, .. } in records {
+            let tag = pull.reference.tag();
+            let is_answer = pull.operation == "manifest" && outcome.status < 400 && !is_partial;
+            let Some(digest) = outcome.digest.as_ref().filter(|_| is_answer && tag.and_then(Tag::subject).is_none())
+            else {
+                continue;
+            };
+            let principal = pull.principal.name();
+            let address = matches!(pull.principal, Principal::Anonymous).then_some(pull.client);
+            let key = (
+                pull.registry,
+                outcome.upstream,
+                &pull.repository,
+                digest,
+                tag,
+                principal.kind.label(),
+                principal.account,
+                address,
+            );
+            let is_head = pull.method == Method::HEAD;
+            let times = Counts { first_pulled_at: at.0, last_pulled_at: at.0, ..Counts::default() };
+            sums.entry(key).or_default().add(Counts { pulls: (!is_head).into(), tag_lookups: is_head.into(), ..times });
+        }
+        for ((registry, upstream, repository, digest, tag, kind, account, address), counts) in sums {
+            self.statistics.add(StatisticsRow {
+                upstream: upstream.map(|id| id.0),
+                repository: repository.to_string(),
+                digest: digest.to_str().unwrap_or_default().to_owned(),
+                tag: tag.map(Tag::to_string).unwrap_or_default(),
+                account: account_label(
+                    kind,
+                    &address.map_or_else(|| account.to_owned(), |address| address.to_string()),
+                ),
+                ..digest_row(registry, counts)
+            });
+        }
     }
 
     fn add_rows(&self, labels: &RequestLabels<'_>, counts: Counts) {
@@ -99,6 +151,13 @@ impl RequestObserver for ClientRequestCounter {
         for (labels, counts) in sums {
             self.metrics.served(labels.registry, counts.pulls, counts.hits, counts.served_bytes);
             self.add_rows(&labels, counts);
+        }
+        self.add_digests(requests.iter().map(|request| request.record));
+    }
+
+    fn observe_loss(&mut self, snapshot: &Snapshot) {
+        for registry in snapshot.registries.keys() {
+            self.statistics.add(digest_row(*registry, Counts { pulls: 1, ..Counts::default() }));
         }
     }
 }

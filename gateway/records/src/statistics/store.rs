@@ -12,7 +12,8 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore};
-use roadstead_proto::records::statistics::{Counts, StatisticsPage, StatisticsQuery, StatisticsRow};
+use roadstead_proto::records::statistics::{Counts, Series, StatisticsPage, StatisticsQuery, StatisticsRow};
+use roadstead_proto::time::Timestamp;
 use tokio_util::sync::CancellationToken;
 
 use super::batch_sender::{BatchSender, Buffer};
@@ -36,7 +37,12 @@ pub struct Statistics {
 
 /// The counts that have not been sent yet. Each key is a row whose `counts` field is empty.
 #[derive(Default)]
-struct UnsentRows(HashMap<StatisticsRow, Counts, SeededHasher>);
+struct UnsentRows {
+    rows: HashMap<StatisticsRow, Counts, SeededHasher>,
+    /// The time of the first pull in `rows`, and of that in the last batch.
+    since: Option<Timestamp>,
+    batch_since: Option<Timestamp>,
+}
 
 impl Buffer for UnsentRows {
     const CONTENT: &'static str = "statistics";
@@ -44,7 +50,8 @@ impl Buffer for UnsentRows {
 
     fn take_commands(&mut self) -> Vec<Command> {
         let row = |(labels, counts)| StatisticsRow { counts: Some(counts), ..labels };
-        let rows: Vec<_> = std::mem::take(&mut self.0).into_iter().map(row).collect();
+        self.batch_since = self.since.take();
+        let rows: Vec<_> = std::mem::take(&mut self.rows).into_iter().map(row).collect();
         rows.chunks(ROWS_PER_COMMAND).map(|rows| Command::RecordStatistics(rows.to_vec())).collect()
     }
 }
@@ -58,13 +65,26 @@ impl Statistics {
     /// Adds the counts of a row to those with the same period and labels.
     pub fn add(&self, mut row: StatisticsRow) {
         let Some(counts) = row.counts.take().filter(|counts| !counts.is_zero()) else { return };
-        self.sender.with_buffer(|UnsentRows(rows)| {
-            if rows.len() < WAITING_MAX || rows.contains_key(&row) {
-                rows.entry(row).or_default().add(counts);
-            } else {
+        self.sender.with_buffer(|UnsentRows { rows, since, .. }| {
+            if rows.len() >= WAITING_MAX && !rows.contains_key(&row) {
                 self.metrics.audit_dropped.add("statistics", 1);
+                if row.series() != Series::Digests {
+                    return;
+                }
+                row = StatisticsRow { series: row.series, registry: row.registry, ..StatisticsRow::default() };
             }
+            *since = since.or((counts.first_pulled_at > 0).then_some(Timestamp(counts.first_pulled_at)));
+            rows.entry(row).or_default().add(counts);
         });
+    }
+
+    /// The time of the oldest pull that the metadata does not have yet.
+    pub fn unsent_since(&self) -> Option<Timestamp> {
+        self.sender.with_buffer(|unsent| unsent.batch_since.filter(|_| self.sender.has_unconfirmed()).or(unsent.since))
+    }
+
+    pub fn send_soon(&self) {
+        self.sender.send_soon();
     }
 
     /// Sends this gateway's buffered counts to the metadata now, so that a report includes the pulls that it has just

@@ -139,7 +139,7 @@ impl ManagementWorld {
         let address = json!({ "url": format!("http://127.0.0.1:1/{number}"), "name": format!("n{number}") });
         let name = json!({ "name": format!("n{number}") });
         match endpoint.id {
-            "R1" | "U1" | "G3" | "RU6" => of(group, None),
+            "R1" | "U1" | "G3" | "RU6" | "TE1" | "VE1" => of(group, None),
             "R2" => of(group, Some(name)),
             "R3" | "R5" | "R6" | "U3" | "VR2" => of(registry, None),
             "R4" => of(registry, Some(name)),
@@ -155,7 +155,9 @@ impl ManagementWorld {
             "RU3" => Case::new(About::Group, format!("{}?rule=deny+a", filled(&upstream.to_string())), None),
             "RU4" => of(group, Some(json!({ "add": [] }))),
             "RU5" => Case::new(About::Group, format!("{}?rule=deny+**", filled(&group.to_string())), None),
-            "AD1" => Case::new(About::Group, format!("{plain}?group_id={group}"), None),
+            "TE2" => of(group, Some(json!({ "teams": {} }))),
+            "VE2" => of(group, Some(json!({ "recall": [format!("sha256:{number:064x}")], "reason": "a test" }))),
+            "AD1" | "L3" => Case::new(About::Group, format!("{plain}?group_id={group}"), None),
             "A1" | "VU5" => {
                 let body = json!({ "registry_id": registry, "upstream_id": loose });
                 Case::new(About::Group, plain, Some(body))

@@ -12,22 +12,16 @@ use serde_json::{Value, json};
 
 use super::{DAY, HARDENED, HUB, SHOP, image, with_one_upstream, with_python};
 use crate::management_api::ManagementWorld;
-use crate::support::world::{Answer, World, eventually};
+use crate::support::world::{World, eventually};
 
 /// With a cooldown of three days, `app:1` has had image 1 for four days, and image 2 since today.
-async fn with_held_image() -> ManagementWorld {
+pub(super) async fn with_held_image() -> ManagementWorld {
     let office = with_one_upstream().await;
     office.add_rule("cooldown ** 3d").await;
     office.pull_after_a_night_with(&image(1)).await;
     office.world.clock.advance(3 * DAY);
     assert_eq!(office.pull_after_a_night_with(&image(2)).await, image(1).digest());
     office
-}
-
-impl ManagementWorld {
-    async fn by_digest(&self, digest: &str) -> Answer {
-        self.request_as(SHOP, &format!("app/manifests/{digest}")).await
-    }
 }
 
 #[tokio::test]
@@ -44,17 +38,14 @@ async fn over_weeks_of_nightly_images_no_pull_fails_and_only_the_first_is_young(
             office.pull_as(SHOP, "app:1").await.digest()
         } else {
             office.world.upstream().set_faults([]);
-            // The upstream keeps only its newest image.
-            office.world.upstream().clear();
             seen.push(night);
             office.pull_after_a_night_with(&image(night)).await
         };
         let is_served = |earlier: u64| earlier == 1 || earlier + 3 <= night;
-        assert_eq!(
-            pulled,
-            image(seen.iter().copied().rfind(|earlier| is_served(*earlier)).unwrap()).digest(),
-            "night {night}"
-        );
+        // During the outage, the upstream cannot confirm that it still has an image whose cooldown ends.
+        let is_confirmed = |earlier: u64| !outage.contains(&night) || earlier + 3 < outage.start;
+        let newest = seen.iter().copied().rfind(|earlier| is_served(*earlier) && is_confirmed(*earlier));
+        assert_eq!(pulled, image(newest.unwrap()).digest(), "night {night}");
         let images: Vec<_> =
             seen.iter().map(|earlier| (image(*earlier), if is_served(*earlier) { 200 } else { 403 })).collect();
         let manifests =
@@ -117,7 +108,7 @@ async fn a_strict_cooldown_refuses_new_tags_and_unknown_digests_but_no_signature
     assert_eq!(office.by_digest(image(2).digest()).await.status, 403);
     assert_eq!(office.by_digest(signature.digest()).await.status, 200);
 
-    office.add_rule(&format!("release corp.example/app@{}", image(2).digest())).await;
+    office.release(&image(2)).await;
     assert_eq!(office.by_digest(image(2).images()[0].digest()).await.status, 200, "the platform of a released index");
     office.until_recorded(&image(1)).await;
     office.world.clock.advance(3 * DAY);
@@ -196,12 +187,11 @@ async fn the_platforms_of_an_untagged_index_are_served_when_its_strict_cooldown_
 #[tokio::test]
 async fn a_released_image_is_served_at_once_and_the_audit_log_says_who_released_it() {
     let office = with_held_image().await;
-    let release = format!("release corp.example/app@{}", image(2).digest());
-    office.add_rule(&release).await;
+    office.release(&image(2)).await;
     assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(2).digest());
-    let record = &office.audited("kind=change", "rules").await[0];
-    assert_eq!(record["principal"]["name"], "rst_maintainer");
-    assert_eq!(record["rules"]["added"], json!([format!("{release} until 1970-01-10")]));
+    let record = &office.audited("kind=change", "action").await[0];
+    let said = [&record["principal"]["name"], &record["action"], &record["object"]["name"]];
+    assert_eq!(said, ["rst_maintainer", "digest.release", image(2).digest()]);
 }
 
 #[tokio::test]

@@ -90,7 +90,7 @@ async fn a_filter_with_a_host_selects_only_the_image_of_that_host() {
 async fn an_image_is_purged_and_audited_by_its_full_name() {
     let office = with_python().await;
     office.pull_as(SHOP, "library/python:3.9").await;
-    office.until_recorded_at(UpstreamId(1), "library/python:3.9", &image(1)).await;
+    office.until_recorded_at(UpstreamId(1), "library/python:3.9", image(1).digest()).await;
     let fields = json!({ "image": "docker.io/library/python", "reference": "3.9" });
     assert_eq!(office.maintainer().post("/api/v1/upstreams/1/purge_image", fields).await.body["entries"], 1);
     let deleted = async || {

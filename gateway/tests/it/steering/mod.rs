@@ -4,9 +4,12 @@ mod cooldowns;
 mod denials;
 mod full_names;
 mod pins;
+mod recalls;
 mod replacements;
 mod teams_and_dates;
 mod trials;
+mod who_pulled;
+mod withdrawals;
 
 use std::time::Duration;
 
@@ -26,6 +29,7 @@ use crate::support::world::{Answer, World, eventually};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const RULES: &str = "/api/v1/groups/1/rules";
+const VERDICTS: &str = "/api/v1/groups/1/verdicts";
 /// Each token is a team of its own.
 const SHOP: &str = "rst_reader";
 const DATA: &str = "rst_maintainer";
@@ -66,6 +70,25 @@ impl ManagementWorld {
     async fn add_rule(&self, text: &str) {
         let added = self.maintainer().patch(RULES, json!({ "add": [rule(text)] })).await;
         assert_eq!(added.status, 200, "{}", added.body);
+    }
+
+    /// Changes the verdicts of the group, and returns the effects.
+    async fn judge(&self, change: Value) -> Value {
+        let changed = self.maintainer().patch(VERDICTS, change).await;
+        assert_eq!(changed.status, 200, "{}", changed.body);
+        changed.body
+    }
+
+    async fn recall(&self, digest: &str) -> Value {
+        self.judge(json!({ "recall": [digest], "reason": "it is poisoned" })).await
+    }
+
+    async fn release(&self, image: &Index) {
+        self.judge(json!({ "release": [format!("corp.example/app@{}", image.digest())] })).await;
+    }
+
+    async fn by_digest(&self, digest: &str) -> Answer {
+        self.request_as(SHOP, &format!("app/manifests/{digest}")).await
     }
 
     /// Adds the registry `ci` with these upstreams to the group, and returns its ID.
@@ -118,16 +141,16 @@ impl ManagementWorld {
 
     /// Waits until the first upstream has this digest recorded for `app:1`, so that the clock may jump.
     async fn until_recorded(&self, image: &Index) {
-        self.until_recorded_at(UpstreamId(1), "app:1", image).await;
+        self.until_recorded_at(UpstreamId(1), "app:1", image.digest()).await;
     }
 
     /// Reads the metadata itself: `explain` also shows a tag that is only in the memory of the gateway.
-    async fn until_recorded_at(&self, upstream: UpstreamId, name: &str, image: &Index) {
+    async fn until_recorded_at(&self, upstream: UpstreamId, name: &str, digest: &str) {
         let (repository, tag) = name.split_once(':').unwrap();
         let (repository, tag) = (repository.parse().unwrap(), tag.parse().unwrap());
         let entry = async || self.world.meta.tag_entry(upstream, &repository, &tag, Consistency::Local).await.unwrap();
         eventually("the tag is recorded", async || {
-            entry().await.is_some_and(|entry| entry.digest.to_string() == image.digest())
+            entry().await.is_some_and(|entry| entry.digest.to_string() == digest)
         })
         .await;
     }
@@ -149,7 +172,7 @@ impl ManagementWorld {
     /// A day later, `app:1` points to this image, and a client has pulled the tag. Returns the digest that it got.
     async fn pull_after_a_night_with(&self, image: &Index) -> String {
         self.world.upstream().push("app", "1", image);
-        self.world.clock.advance(DAY);
+        self.wait_days(1).await;
         let digest = self.pull_as(SHOP, "app:1").await.digest();
         self.until_recorded(image).await;
         eventually("the new image is stored", async || self.is_stored(image).await).await;

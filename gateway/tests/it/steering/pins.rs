@@ -28,8 +28,8 @@ async fn the_history_has_each_digest_with_its_first_time_and_outlasts_a_restart(
     let mut office = with_two_digests().await;
     office.world.restart().await;
     let history = json!([
-        { "digest": image(2).digest(), "first_seen_at": "1970-01-03T00:16:40.000Z", "held_until": null },
-        { "digest": image(1).digest(), "first_seen_at": "1970-01-02T00:16:40.000Z", "held_until": null },
+        { "digest": image(2).digest(), "first_seen_at": "1970-01-03T00:16:40.000Z", "held_until": null, "verdict": null },
+        { "digest": image(1).digest(), "first_seen_at": "1970-01-02T00:16:40.000Z", "held_until": null, "verdict": null },
     ]);
     assert_eq!(office.explained("app:1").await["history"], history);
 }
@@ -150,7 +150,7 @@ async fn a_pull_of_the_same_name_at_another_host_does_not_end_a_pin() {
     office.world.upstreams[HARDENED].push("python", "3.9", &image(3));
     office.wait_days(2).await;
     assert_eq!(pulled("all/dhi.io/python:3.9").await, image(3).digest());
-    office.until_recorded_at(UpstreamId(2), "python:3.9", &image(3)).await;
+    office.until_recorded_at(UpstreamId(2), "python:3.9", image(3).digest()).await;
     assert_eq!(pulled("all/python:3.9").await, image(1).digest());
 }
 

@@ -203,10 +203,6 @@ impl RulePage<'_> {
                 format!("Pin {image} to {digest}."),
                 "Within seconds, pulls of the tag get this digest in all registries of the group. Running pulls finish.",
             ),
-            "release" => (
-                format!("Release {digest} of {image}."),
-                "Pulls get it at once, and the audit log records who released it.",
-            ),
             "cooldown" => (
                 "Hold new images.".to_owned(),
                 "A tag answers with the newest digest that Roadstead has known for that long, so no pull fails.",
@@ -224,7 +220,7 @@ impl RulePage<'_> {
 
     fn hidden(&self) -> impl Iterator<Item = (&str, &str)> {
         let fixed: &[&str] = match self.effect {
-            "pin" | "release" => &["effect", "image", "digest", "page", "edited"],
+            "pin" => &["effect", "image", "digest", "page", "edited"],
             "cooldown" => &["effect", "edited"],
             _ => &["edited"],
         };

@@ -2,7 +2,6 @@
 //! crate `object_store` signs the requests. It also finds the machine's AWS credentials: in the environment, a web
 //! identity token, the container's credential endpoint, or the instance metadata.
 
-use std::error::Error;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -13,6 +12,7 @@ use object_store::client::HttpRequest;
 use roadstead_base::config::variable;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::ecr_region;
+use roadstead_storage::error::error_chain;
 
 use super::cloud_api::{CloudApi, Login, Renewed, form, text, with_body};
 
@@ -61,8 +61,7 @@ pub(super) async fn login(api: &CloudApi, host: &str, keys: Option<Login>, role:
         None => of_machine(api, region, &endpoints.sts).await.map_err(|error| {
             // Only the innermost error is shown. The outer ones contain the URL of the request, which includes the web
             // identity token.
-            let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
-            format!("the machine has no identity at AWS: {}", causes.last().unwrap_or(&error))
+            format!("the machine has no identity at AWS: {}", error_chain(&error).last().unwrap_or(&error))
         })?,
     };
     if let Some(role) = role {

@@ -284,12 +284,6 @@ pub(super) struct CountedRequest {
     open: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Outcome {
-    Finished,
-    Aborted,
-}
-
 impl CountedRequest {
     pub(super) fn answered(&self, status: u16) {
         self.counters.0.send_modify(|counters| *counters.statuses.entry(status).or_default() += 1);
@@ -306,10 +300,10 @@ impl CountedRequest {
 
     /// Marks the answer as sent. A request that is dropped without this call counts as aborted.
     pub(super) fn finish(&mut self) {
-        self.end(Outcome::Finished);
+        self.end(false);
     }
 
-    fn end(&mut self, outcome: Outcome) {
+    fn end(&mut self, is_aborted: bool) {
         if !std::mem::replace(&mut self.open, false) {
             return;
         }
@@ -317,7 +311,7 @@ impl CountedRequest {
             if let Some(now) = counters.in_flight.get_mut(&self.kind) {
                 *now = now.saturating_sub(1);
             }
-            if outcome == Outcome::Aborted {
+            if is_aborted {
                 *counters.aborted.entry(self.kind).or_default() += 1;
             }
         });
@@ -326,6 +320,6 @@ impl CountedRequest {
 
 impl Drop for CountedRequest {
     fn drop(&mut self) {
-        self.end(Outcome::Aborted);
+        self.end(true);
     }
 }

@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use roadstead_proto::cache::entry::TagEntry;
 use roadstead_proto::configuration::registry::{GroupId, Link, UpstreamId};
 use roadstead_proto::configuration::rule::{ClientRules, ImageRules};
+use roadstead_proto::configuration::verdict::Verdicts;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::image::tag_history::TagHistory;
 use roadstead_proto::metadata::row::Children;
 use roadstead_proto::wire::Record;
 
-use crate::rows::{InvalidKey, pages};
+use crate::rows::{InvalidKey, load_all, pages};
 use crate::table::{self, Table};
 use crate::{ApplyError, Context, read};
 
@@ -25,23 +26,23 @@ const DELETED_MAX: usize = 1000;
 /// The number of manifests that are read in one table scan. Each references at most a few thousand digests.
 const MANIFESTS_AT_ONCE: usize = 100;
 
-/// The rules that may protect images from eviction: pins, and cooldowns, which serve an old image while a new one is held.
+/// The rules that may protect images from eviction: pins, cooldowns and verdicts, which can all make a tag serve an old
+/// image.
 pub(crate) struct KeepingRules(BTreeMap<(UpstreamId, GroupId), (String, ClientRules)>);
 
 impl KeepingRules {
     /// Loads, for each upstream, the rules of the groups that use it, and the upstream's host for each of them.
     pub(crate) fn load(context: &Context<'_>, links: &[Link]) -> Result<Self, ApplyError> {
         let mut groups = read::groups(context.rows)?;
-        groups.retain(|group| !group.rules.is_empty());
+        let verdicts_of = Verdicts::by_group(load_all(context.rows, Table::Verdicts, &[])?);
+        groups.retain(|group| !group.rules.is_empty() || !verdicts_of(group.id).is_empty());
         let mut rules = BTreeMap::new();
         for link in links.iter().filter(|_| !groups.is_empty()) {
             let user = context.registry(link.registry)?.group;
             if let Some(group) = groups.iter().find(|group| group.id == user) {
                 let host = context.upstream(link.upstream)?.naming_for(user).host();
-                rules.insert(
-                    (link.upstream, user),
-                    (host, ClientRules::of_all_clients(&group.rules, context.counters.now)),
-                );
+                let of_group = ClientRules::of_all_clients(&group.rules, context.counters.now);
+                rules.insert((link.upstream, user), (host, of_group.with_verdicts(verdicts_of(user))));
             }
         }
         Ok(Self(rules))

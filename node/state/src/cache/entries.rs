@@ -15,6 +15,7 @@ use roadstead_proto::metadata::row::{Children, Indexed, LastUse, Purge};
 use super::entry_index::{self, IndexPosition};
 use super::{last_used, tags_and_routes};
 use crate::cache::references;
+use crate::configuration::verdicts;
 use crate::gateway_sessions_and_leases::end_lease;
 use crate::rows::{load, store};
 use crate::stored::objects;
@@ -135,6 +136,9 @@ fn record_fetched(
         let children = Children(fetched.children.iter().map(|child| child.digest).collect());
         store(context.rows, Table::Children, &key, &children)?;
         last_used::record_fetched(context, &fetched.region, group, entry, digest)?;
+        if before.is_none() {
+            verdicts::manifest_seen(context, entry, digest)?;
+        }
     }
     last_used::add_group(context, entry, group)?;
     Ok(location)

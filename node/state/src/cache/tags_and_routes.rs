@@ -5,13 +5,16 @@ use roadstead_proto::cache::lease::{LeaseKey, TagVerdict};
 use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Tag;
+use roadstead_proto::image::tag_history::HISTORY_MAX;
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
 use roadstead_proto::metadata::row::Indexed;
 use roadstead_proto::time::Timestamp;
 
 use super::entry_index::{self, IndexPosition};
 use super::last_used;
+use crate::configuration::verdicts;
 use crate::rows::{load, store};
 use crate::table::{self, Table};
 use crate::{ApplyError, Context, read};
@@ -62,12 +65,15 @@ pub(super) fn record_tag(
                 return Ok(());
             }
             let moved = current.as_ref().is_none_or(|tag| tag.digest != *digest);
-            let confirmed = TagEntry::confirmed(before.as_ref(), *digest, upstream.epoch, now);
-            let tag_entry = TagEntry { checked_at, upstream_etag: upstream_etag.clone(), ..confirmed };
+            let with_room =
+                before.clone().filter(|_| moved).map(|row| without_blocked_digest(context, row)).transpose()?;
+            let confirmed = TagEntry::confirmed(with_room.as_ref().or(before.as_ref()), *digest, upstream.epoch, now);
+            let history = confirmed.history.confirmed(*digest, checked_at);
+            let tag_entry = TagEntry { checked_at, history, upstream_etag: upstream_etag.clone(), ..confirmed };
             store(context.rows, Table::Tags, &key, &tag_entry)?;
             context.rows.delete(Table::MissingSignatures, &key)?;
             let earlier = before.iter().flat_map(|before| before.history.iter());
-            for dropped in earlier.filter(|seen| !tag_entry.history.contains(seen)) {
+            for dropped in earlier.filter(|seen| tag_entry.history.iter().all(|kept| kept.digest != seen.digest)) {
                 context.rows.delete(Table::Parents, &table::parent_key(&dropped.digest, entry))?;
             }
             if moved {
@@ -100,6 +106,33 @@ pub(super) fn record_tag(
         }
     }
     Ok(())
+}
+
+/// Drops the oldest recalled or withdrawn digest of a full history, so that it keeps the one that the tag falls back to.
+fn without_blocked_digest(context: &Context<'_>, mut row: TagEntry) -> Result<TagEntry, ApplyError> {
+    let history = row.history.clone();
+    for blocked in history.iter().rev().filter(|_| history.len() == HISTORY_MAX) {
+        if !verdicts::blocking(context.rows, &blocked.digest)?.is_empty() {
+            row.history = row.history.iter().filter(|seen| *seen != blocked).copied().collect();
+            break;
+        }
+    }
+    Ok(row)
+}
+
+pub(crate) fn confirm_digest(
+    context: &mut Context<'_>,
+    entry: &EntryRef,
+    digest: Digest,
+) -> Result<Outcome, ApplyError> {
+    if let Some(key) = entry.reference.tag().map(|tag| table::tag_key(entry.upstream, &entry.repository, tag))
+        && let Some(mut row) = load::<TagEntry>(context.rows, Table::Tags, &key)?
+    {
+        row.history = row.history.confirmed(digest, context.counters.now);
+        store(context.rows, Table::Tags, &key, &row)?;
+        context.changed(Changed::Tag(entry.clone(), Box::new(row)));
+    }
+    Ok(Outcome::Done)
 }
 
 /// Stores a route, if the tag that it leads to is cached or is being downloaded.

@@ -24,6 +24,7 @@ pub(crate) fn bootstrap(context: &mut Context<'_>, bootstrap: &Bootstrap) -> Res
         id: GroupId(context.counters.last_group),
         path: bootstrap.group_path.clone(),
         rules: GroupRules::default(),
+        teams: Default::default(),
         created_at: now,
     };
     let id = RegistryId(context.counters.last_registry);

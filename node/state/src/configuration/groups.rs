@@ -3,6 +3,7 @@
 use roadstead_proto::configuration::identity_provider::{ClaimRule, GitLabInstance};
 use roadstead_proto::configuration::registry::{Group, GroupId, GroupPath, GroupRef, Registry};
 use roadstead_proto::configuration::rule::GroupRules;
+use roadstead_proto::configuration::team::{Team, Teams};
 use roadstead_proto::configuration::token::Token;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::metadata::outcome::Outcome;
@@ -10,6 +11,7 @@ use roadstead_proto::metadata::refusal::Refusal;
 
 use super::size_limit;
 use crate::rows::load;
+use crate::rows::store;
 use crate::table::{self, Table, id_key};
 use crate::{ApplyError, Context};
 
@@ -43,7 +45,7 @@ pub(super) fn new(context: &mut Context<'_>, group: &GroupRef) -> Result<Group, 
             (free, path.as_str().to_owned())
         }
     };
-    Ok(Group { id, path, rules: GroupRules::default(), created_at: context.counters.now })
+    Ok(Group { id, path, rules: GroupRules::default(), teams: Teams::default(), created_at: context.counters.now })
 }
 
 pub(crate) fn create(context: &mut Context<'_>, path: &GroupPath) -> Result<Outcome, ApplyError> {
@@ -57,6 +59,15 @@ pub(crate) fn create(context: &mut Context<'_>, path: &GroupPath) -> Result<Outc
     Ok(Outcome::GroupCreated(group.id))
 }
 
+pub(crate) fn change_teams(context: &mut Context<'_>, id: GroupId, teams: &[Team]) -> Result<Outcome, ApplyError> {
+    let before = context.group(id)?;
+    let group = Group { teams: before.teams.with(teams), ..before.clone() };
+    size_limit::check(context, Some(id), Some(&before), &group)?;
+    store(context.rows, Table::Groups, &id_key(id.0), &group)?;
+    context.configuration_changed();
+    Ok(Outcome::Done)
+}
+
 pub(crate) fn delete(context: &mut Context<'_>, id: GroupId) -> Result<Outcome, ApplyError> {
     context.group(id)?;
     check_unused(context, id)?;
@@ -66,6 +77,7 @@ pub(crate) fn delete(context: &mut Context<'_>, id: GroupId) -> Result<Outcome, 
     for (pin, _) in context.rows.scan(Table::Pins, &id_key(id.0), None, usize::MAX)? {
         context.rows.delete(Table::Pins, &pin)?;
     }
+    super::verdicts::remove_if(context, |verdict| verdict.group == Some(id))?;
     // The counter is advanced so that the id of the deleted group is never assigned again. A new group with that id
     // could read the old group's audit records and usage statistics.
     if id.0 <= COUNTED_ID_MAX {

@@ -13,3 +13,4 @@ pub(crate) mod signing_keys;
 pub mod size_limit;
 pub(crate) mod tokens;
 pub(crate) mod upstreams;
+pub(crate) mod verdicts;

@@ -6,6 +6,7 @@
 //! reload that each change causes on every gateway.
 
 use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::wire::{Record, group_of_row};
 
@@ -14,9 +15,10 @@ use crate::table::{Table, id_key};
 use crate::{ApplyError, Context};
 
 /// The tables that make up the configuration.
-const TABLES: [Table; 12] = [
+const TABLES: [Table; 13] = [
     Table::Groups,
     Table::Pins,
+    Table::Verdicts,
     Table::Registries,
     Table::Prefixes,
     Table::Upstreams,
@@ -39,7 +41,7 @@ const SCAN_SIZE: usize = 1000;
 /// The size of the configuration in bytes, when it is encoded as the message that gateways load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ConfigurationSize {
-    /// Size of the rules, pins, registries and upstreams of the queried group.
+    /// Size of the rules, pins, verdicts, registries and upstreams of the queried group.
     pub group: u64,
     /// Size of the whole configuration.
     pub total: u64,
@@ -60,6 +62,7 @@ pub fn configuration_size(rows: &dyn Rows, group: GroupId) -> Result<Configurati
                 let is_of_group = match table {
                     Table::Groups | Table::Pins => key.starts_with(&id_key(group.0)),
                     Table::Registries | Table::Upstreams => group_of_row(row)? == group,
+                    Table::Verdicts => Verdict::decode(row)?.group == Some(group),
                     _ => false,
                 };
                 if is_of_group {
@@ -79,12 +82,15 @@ pub(crate) fn check<R: Record>(
     before: Option<&R>,
     after: &R,
 ) -> Result<(), ApplyError> {
-    let Some(quota) = context.quota else { return Ok(()) };
-    let length = |row: &R| row.encode().len() + ROW_OVERHEAD;
-    let growth = length(after).saturating_sub(before.map_or(0, length)) as u64;
-    if growth == 0 {
-        return Ok(());
-    }
+    check_growth(context, group, length(after).saturating_sub(before.map_or(0, length)))
+}
+
+pub(super) fn length(row: &impl Record) -> u64 {
+    (row.encode().len() + ROW_OVERHEAD) as u64
+}
+
+pub(super) fn check_growth(context: &Context<'_>, group: Option<GroupId>, growth: u64) -> Result<(), ApplyError> {
+    let Some(quota) = context.quota.filter(|_| growth > 0) else { return Ok(()) };
     let size = configuration_size(context.rows, group.unwrap_or(GroupId(0)))?;
     if size.total + growth > quota.total {
         return Err(Refusal::ConfigurationFull(quota.total).into());

@@ -3,7 +3,7 @@
 
 use std::cmp::Reverse;
 
-use roadstead_proto::cache::entry::{ContentAccess, TagEntry};
+use roadstead_proto::cache::entry::{ContentAccess, EntryRef, TagEntry};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
@@ -11,6 +11,7 @@ use roadstead_proto::image::tag_history::{DigestTag, DigestTags};
 use roadstead_proto::metadata::query::DigestTagsQuery;
 use roadstead_proto::wire::Record as _;
 
+use super::related_manifests::parents;
 use crate::rows::{InvalidKey, Rows, RowsError, load};
 use crate::table::{self, Table};
 
@@ -29,13 +30,8 @@ pub fn digest_tags(rows: &dyn Rows, query: &DigestTagsQuery) -> Result<DigestTag
             tags.extend(newest_tags(rows, upstream, repository)?);
             continue;
         };
-        let parents = |digest: &Digest, kind: u8, limit: usize| {
-            let key = table::content_key(upstream, repository, digest);
-            let found = rows.scan(Table::Parents, &[&key[..], &[kind]].concat(), None, limit)?;
-            let parse =
-                |(row, _): &(Vec<u8>, _)| table::parent_of_key(row, key.len()).ok_or(InvalidKey(Table::Parents));
-            Ok::<Vec<Reference>, RowsError>(found.iter().map(parse).collect::<Result<_, _>>()?)
-        };
+        let place = EntryRef { upstream, repository: repository.clone(), reference: Reference::Digest(digest) };
+        let parents = |digest: &Digest, kind, limit| parents(rows, &place, digest, kind, limit);
         let indexes = parents(&digest, b'd', INDEXES_MAX)?;
         for manifest in [&digest].into_iter().chain(indexes.iter().filter_map(Reference::digest)) {
             let Some(room @ 1..) = TAGS_MAX.checked_sub(tags.len()) else { break };

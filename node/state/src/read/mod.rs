@@ -6,6 +6,8 @@ mod blob_reuse_across_upstreams;
 mod digest_tags;
 pub mod entries;
 pub(crate) mod objects;
+pub(crate) mod pullers;
+pub(crate) mod related_manifests;
 mod single;
 pub mod statistics;
 
@@ -60,6 +62,7 @@ pub fn configuration(rows: &dyn Rows, revision: Revision) -> Result<Configuratio
         identity_providers: load_resources(rows)?,
         claim_rules: load_resources(rows)?,
         gitlab: load(rows, Table::GitLab, table::GITLAB_KEY)?,
+        verdicts: load_all(rows, Table::Verdicts, &[])?,
     })
 }
 

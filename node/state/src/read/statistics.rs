@@ -82,6 +82,7 @@ impl Sum {
             account: labels.account.to_owned(),
             rule: labels.rule.to_owned(),
             counts: Some(self.counts),
+            digest: String::new(),
         })
     }
 }

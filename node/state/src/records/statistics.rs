@@ -27,6 +27,10 @@ pub(crate) fn record(context: &mut Context<'_>, rows: &[StatisticsRow]) -> Resul
     for row in rows {
         let registry: Option<Registry> = load(context.rows, Table::Registries, &id_key(row.registry()))?;
         let (Some(registry), Ok(series)) = (registry, Series::try_from(row.series)) else { continue };
+        if series == Series::Digests {
+            super::pullers::record(context, registry.group.0, row)?;
+            continue;
+        }
         let mut half_hour = HalfHour::of(Timestamp(row.start));
         let mut counts = row.counts();
         // Counts may be dated tomorrow, because a gateway's clock may be slightly ahead. Counts with an even later date

@@ -8,6 +8,7 @@ use roadstead_proto::cache::object::{EvictionPosition, StoredObject};
 use roadstead_proto::configuration::registry::{GroupId, RegionId, UpstreamId};
 use roadstead_proto::configuration::rule::{Rule, TagPattern};
 use roadstead_proto::configuration::upstream::Base;
+use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::epoch::{Epoch, FencingToken, Revision};
 use roadstead_proto::image::digest::{Algorithm, Digest};
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
@@ -26,21 +27,21 @@ pub fn id_key(id: u64) -> [u8; 8] {
 
 /// Builds a key from its parts.
 #[derive(Default)]
-struct Key(Vec<u8>);
+pub(super) struct Key(pub(super) Vec<u8>);
 
 impl Key {
-    fn id(mut self, id: u64) -> Self {
+    pub(super) fn id(mut self, id: u64) -> Self {
         self.0.extend_from_slice(&id.to_be_bytes());
         self
     }
 
-    fn text(mut self, text: &str) -> Self {
+    pub(super) fn text(mut self, text: &str) -> Self {
         self.0.extend_from_slice(text.as_bytes());
         self.0.push(0);
         self
     }
 
-    fn digest(mut self, digest: &Digest) -> Self {
+    pub(super) fn digest(mut self, digest: &Digest) -> Self {
         self.0.push(match digest.algorithm() {
             Algorithm::Sha256 => 1,
             Algorithm::Sha512 => 2,
@@ -213,6 +214,12 @@ pub fn pin_key(group: GroupId, pin: &Rule) -> Vec<u8> {
     Key::default().id(group.0).text(pin.image.as_str()).text(pin.tag.as_ref().map_or("", TagPattern::as_str)).0
 }
 
+/// Key of `Table::Verdicts`. It begins with the [`digest_prefix`].
+pub fn verdict_key(verdict: &Verdict) -> Vec<u8> {
+    let key = Key::default().digest(&verdict.digest).id(verdict.group.map_or(0, |group| group.0));
+    verdict.cause.iter().fold(key.text(verdict.name.as_deref().unwrap_or_default()), Key::digest).0
+}
+
 /// Key of `Table::Parents`: the tag or index `parent` leads to `manifest`.
 pub fn parent_key(manifest: &Digest, parent: &EntryRef) -> Vec<u8> {
     Key(content_key(parent.upstream, &parent.repository, manifest)).reference(&parent.reference).0
@@ -251,7 +258,7 @@ pub fn indexed_key(epoch: Epoch, created_at: Timestamp, entry: &EntryRef) -> Vec
 }
 
 /// A cursor that parses a key part by part. Its methods return `None` if the key does not have the expected form.
-struct Parts<'a>(&'a [u8]);
+pub(super) struct Parts<'a>(pub(super) &'a [u8]);
 
 impl<'a> Parts<'a> {
     fn take(&mut self, count: usize) -> Option<&'a [u8]> {
@@ -260,17 +267,17 @@ impl<'a> Parts<'a> {
         Some(taken)
     }
 
-    fn id(&mut self) -> Option<u64> {
+    pub(super) fn id(&mut self) -> Option<u64> {
         self.take(8)?.try_into().ok().map(u64::from_be_bytes)
     }
 
-    fn text<T: FromStr>(&mut self) -> Option<T> {
+    pub(super) fn text<T: FromStr>(&mut self) -> Option<T> {
         let text = self.take(self.0.iter().position(|byte| *byte == 0)?)?;
         self.take(1)?;
         std::str::from_utf8(text).ok()?.parse().ok()
     }
 
-    fn digest(&mut self) -> Option<Digest> {
+    pub(super) fn digest(&mut self) -> Option<Digest> {
         let algorithm = match self.take(1)? {
             [1] => Algorithm::Sha256,
             [2] => Algorithm::Sha512,

@@ -47,6 +47,9 @@
 //! | 42 | prefixes | the prefix | `PrefixClaim` | configuration |
 //! | 43 | pins | group, full name, tag | `Rule` | configuration |
 //! | 44 | parents | upstream, repository, digest of a manifest, reference of a tag or index that leads to it | empty | completion |
+//! | 45 | verdicts | digest, group or 0, full name, perhaps the digest that caused it | `Verdict` | configuration, completion of a manifest |
+//! | 46 | pullers | group, repository, digest, upstream, account, tag; or 0 and a group or 0 | `Counts`; or `PullerCount` | statistics |
+//! | 47 | lost gateways | gateway | `LostGateway` | sessions |
 //!
 //! Key parts: ids are 8 bytes, big-endian. Texts end with a zero byte, which none of them can contain. A digest is one byte for
 //! the algorithm (1 SHA-256, 2 SHA-512) and the raw hash. A reference is `t` and a text, or `d` and a digest. So the rows of one
@@ -128,6 +131,9 @@ tables! {
     Prefixes = 42 "prefixes",
     Pins = 43 "pins",
     Parents = 44 "parents",
+    Verdicts = 45 "verdicts",
+    Pullers = 46 "pullers",
+    LostGateways = 47 "lost gateways",
 }
 
 impl Table {

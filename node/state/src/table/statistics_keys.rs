@@ -1,9 +1,10 @@
-//! Builds and parses the keys of `Table::StatisticsByDay` and `Table::StatisticsByHalfHour`.
+//! Builds and parses the keys of `Table::StatisticsByDay`, `Table::StatisticsByHalfHour` and `Table::Pullers`.
 
 use roadstead_proto::day::Day;
-use roadstead_proto::records::statistics::Series;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::records::statistics::{Series, StatisticsRow};
 
-use super::keys::id_key;
+use super::keys::{Key, Parts, id_key};
 
 /// Marks a key whose value is the number of statistics rows of a day, and not a statistic. The byte follows the day in
 /// the key. Ordinary keys have a `Series` number there, which is never 255.
@@ -61,4 +62,32 @@ impl<'a> Labels<'a> {
             rule: texts.next()?,
         })
     }
+}
+
+/// The common prefix of a group's rows for a repository in `Table::Pullers`, or of those for one of its digests.
+pub fn puller_prefix(group: u64, repository: &str, digest: Option<&Digest>) -> Vec<u8> {
+    digest.into_iter().fold(Key::default().id(group).text(repository), Key::digest).0
+}
+
+pub fn puller_key(group: u64, digest: &Digest, row: &StatisticsRow) -> Vec<u8> {
+    Key(puller_prefix(group, &row.repository, Some(digest))).id(row.upstream()).text(&row.account).text(&row.tag).0
+}
+
+/// The labels in a [`puller_key`]. `None` for a [`puller_count_key`].
+pub fn puller_of_key(key: &[u8]) -> Option<StatisticsRow> {
+    let mut parts = Parts(key);
+    Some(StatisticsRow {
+        group: Some(parts.id().filter(|group| *group != 0)?),
+        repository: parts.text()?,
+        digest: parts.digest()?.to_string(),
+        upstream: Some(parts.id()?),
+        account: parts.text()?,
+        tag: parts.text()?,
+        ..StatisticsRow::default()
+    })
+}
+
+/// The key of the number of a group's rows in `Table::Pullers`. The group 0 stands for all.
+pub fn puller_count_key(group: u64) -> Vec<u8> {
+    Key::default().id(0).id(group).0
 }

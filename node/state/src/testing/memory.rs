@@ -102,7 +102,7 @@ impl InMemoryMeta {
     pub async fn lose(&self, gateway: &str) -> Result<(), MetaError> {
         let open = self.with(|(rows, _)| read::sessions(rows))?;
         let lost = open.into_iter().filter(|(_, session)| session.gateway == gateway).map(|(id, _)| id).collect();
-        self.propose(Command::EndSessions(lost)).await.map(drop)
+        self.propose(Command::ExpireSessions(lost)).await.map(drop)
     }
 
     fn with<T>(

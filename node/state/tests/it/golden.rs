@@ -22,8 +22,10 @@ use roadstead_proto::configuration::registry::{
 };
 use roadstead_proto::configuration::rule::{Effect, GroupRules, Rule, Rules};
 use roadstead_proto::configuration::secret::SealedSecret;
+use roadstead_proto::configuration::team::{Team, Teams};
 use roadstead_proto::configuration::token::{Role, SigningKey, TokenHash, TokenUse};
 use roadstead_proto::configuration::upstream::{CredentialId, UpstreamSettings};
+use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::day::Day;
 use roadstead_proto::epoch::{Epoch, FencingToken, Revision};
 use roadstead_proto::image::digest::{Algorithm, Digest, encode_hex};
@@ -35,6 +37,7 @@ use roadstead_proto::metadata::command::{
 };
 use roadstead_proto::metadata::row::{Children, EntryCount, EntryUse, Indexed, LastUse};
 use roadstead_proto::records::statistics::{Counts, HalfHourCounts, RowCount, Series, StatisticsRow};
+use roadstead_proto::records::statistics::{LostGateway, PullerCount};
 use roadstead_proto::records::story::Story;
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
@@ -114,6 +117,7 @@ fn statistics() {
     assert_eq!(hex(&table::row_count_key(day, Series::Images, Some(1))), "0000000000005130ff030000000000000001");
     golden.add(&RowCount { rows: 1 });
     let counts = Counts {
+        first_pulled_at: 15,
         pulls: 1,
         hits: 2,
         failed_pulls: 3,
@@ -134,6 +138,7 @@ fn statistics() {
     let half_hours = HalfHourCounts::pack([(1, few), (47, counts)].into());
     golden.add(&half_hours);
     let row = StatisticsRow {
+        digest: "e".to_owned(),
         start: 5,
         series: Series::Images.into(),
         group: Some(1),
@@ -199,14 +204,25 @@ fn rows() {
         upstream_etag: Some("e".into()),
         gone_since: Some(Timestamp(4)),
         upstream_epoch: Epoch(5),
-        history: [SeenDigest { digest: digest(), first_seen_at: Timestamp(6) }].into_iter().collect(),
+        history: [SeenDigest { digest: digest(), first_seen_at: Timestamp(6), last_seen_at: Timestamp(7) }]
+            .into_iter()
+            .collect(),
     };
     golden.add(&tag);
     let absence = Absence { upstream: UpstreamId(1), asked_at: Timestamp(3), times: 4 };
     let previous = Some(EntryRef { upstream: UpstreamId(3), ..tag_entry() });
     golden.add(&Route { served: tag_entry(), previous, not_here: vec![absence], routing: Revision(6) });
+    golden.add(&verdict());
+    golden.add(&PullerCount { rows: 1, dropped_at: 2 });
+    golden.add(&LostGateway { gateway: "g".to_owned(), at: 1, is_back: true });
     let rules = group_rules(&["deny ** in a"]);
-    golden.add(&Group { id: GroupId(1), path: "b".to_owned(), rules, created_at: Timestamp(2) });
+    golden.add(&Group {
+        id: GroupId(1),
+        path: "b".to_owned(),
+        rules,
+        teams: Teams::default().with(&[team()]),
+        created_at: Timestamp(2),
+    });
     golden.add(&pin().parse::<Rule>().unwrap());
 }
 
@@ -334,6 +350,24 @@ fn rule() -> Rule {
 
 fn group_rules(texts: &[&str]) -> GroupRules {
     GroupRules::new(texts.iter().map(|text| text.parse().unwrap()).collect()).unwrap()
+}
+
+fn team() -> Team {
+    Team { name: "a".to_owned(), members: vec!["b/*".parse().unwrap()] }
+}
+
+fn verdict() -> Verdict {
+    let (name, reason) = (Some("a.io/b".to_owned()), "r".parse().ok());
+    let released = Verdict::new(VerdictKind::Released, digest());
+    Verdict {
+        group: Some(GroupId(2)),
+        name,
+        cause: Some(digest()),
+        author: "a".to_owned(),
+        reason,
+        at: Timestamp(3),
+        ..released
+    }
 }
 
 fn pin() -> String {
@@ -467,6 +501,10 @@ fn commands_of_the_management_api() {
             unpinned: group_rules(&[&pin()]),
             if_rules: group_rules(&["deny **"]),
         },
+        Command::ChangeTeams { group: GroupId(2), teams: vec![team()] },
+        Command::ChangeVerdicts { group: Some(GroupId(2)), add: vec![verdict()], remove: vec![digest()] },
+        Command::ConfirmDigest { tag: tag_entry(), digest: digest() },
+        Command::ExpireSessions(vec![SessionId(1)]),
         Command::ReleasePrefix("old".parse().unwrap()),
         Command::DeleteRegistry(RegistryId(1)),
         Command::PurgeRegistry(RegistryId(1)),

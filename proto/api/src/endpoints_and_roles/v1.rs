@@ -5,14 +5,14 @@ use roadstead_proto::configuration::token::Role;
 
 use super::{Endpoint, Lines};
 use crate::{
-    Adoption, AdoptionQuery, AuditQuery, Caller, ClaimRule, ClaimRuleSpec, Cluster, Expiry, Explanation,
+    Adoption, AdoptionQuery, AuditQuery, Caller, ClaimRule, ClaimRuleSpec, Cluster, DigestVerdict, Expiry, Explanation,
     ExplanationQuery, FullRegistry, FullRegistryFields, FullUpstream, Garbage, GarbageFields, GitLab, GitLabChange,
     Group, GroupName, GroupQuery, GroupSpec, IdentityProvider, IdentityProviderSpec, ImageDetails, ImageDetailsQuery,
-    ImagePurgeFields, ImageQuery, Images, Link, LoginToken, NewToken, PullLimitUse, Pulled, PulledQuery, PurgedImage,
-    Record, Refusals, Resealed, Rule, RuleChange, RuleList, RuleTrial, RuleTrialQuery, Savings, SavingsQuery,
-    ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SigningKey, Storage, StorageQuery, Token, TokenSpec, Traffic,
-    TrafficFilter, TrafficQuery, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery, WarmUpFields,
-    WarmUpSpec, WarmedImage, Why, WhyQuery,
+    ImagePurgeFields, ImageQuery, Images, Link, LoginToken, NewToken, PullLimitUse, Pulled, PulledQuery, Pullers,
+    PullersQuery, PurgedImage, Record, Refusals, Resealed, Rule, RuleChange, RuleList, RuleTrial, RuleTrialQuery,
+    Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SigningKey, Storage, StorageQuery, Teams,
+    Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage,
+    UsageQuery, VerdictChange, VerdictEffects, WarmUpFields, WarmUpSpec, WarmedImage, Why, WhyQuery,
 };
 
 // Groups, and the caller.
@@ -84,6 +84,15 @@ pub const CHANGE_GROUP_RULES: Endpoint<GroupName, RuleChange, Vec<Rule>> =
     Endpoint::patch("RU4", "/api/v1/groups/{id}/rules", "Add, remove or replace the rules and pins of a group");
 pub const TRY_GROUP_RULE: Endpoint<GroupName, RuleTrialQuery, RuleTrial> =
     Endpoint::get("RU5", "/api/v1/groups/{id}/rules/trial", "Complete and check a rule, and show whom it would hit");
+pub const LIST_TEAMS: Endpoint<GroupName, (), Teams> =
+    Endpoint::get("TE1", "/api/v1/groups/{id}/teams", "List the teams of a group");
+pub const CHANGE_TEAMS: Endpoint<GroupName, Teams, Teams> =
+    Endpoint::patch("TE2", "/api/v1/groups/{id}/teams", "Add, replace or delete teams of a group");
+pub const LIST_VERDICTS: Endpoint<GroupName, (), Vec<DigestVerdict>> =
+    Endpoint::get("VE1", "/api/v1/groups/{id}/verdicts", "List the recalled, released and withdrawn digests")
+        .paginated();
+pub const CHANGE_VERDICTS: Endpoint<GroupName, VerdictChange, VerdictEffects> =
+    Endpoint::patch("VE2", "/api/v1/groups/{id}/verdicts", "Recall or release digests, or undo that");
 
 // Tokens and keys.
 
@@ -208,6 +217,11 @@ pub const LIST_AUDIT_RECORDS: Endpoint<(), AuditQuery, Vec<Record>> =
         .paginated();
 pub const LIST_USAGE: Endpoint<(), UsageQuery, Vec<Usage>> =
     Endpoint::get("L2", "/api/v1/usage", "Show usage statistics").may_be_missing().paginated().also_csv();
+pub const SHOW_PULLERS: Endpoint<(), PullersQuery, Pullers> =
+    Endpoint::get("L3", "/api/v1/pullers", "Show who has got which digest")
+        .role(Role::Maintainer)
+        .may_be_missing()
+        .also_csv();
 pub const SHOW_ADOPTION: Endpoint<(), AdoptionQuery, Adoption> =
     Endpoint::get("AD1", "/api/v1/adoption", "Show how many pulls use hardened images").may_be_missing().also_csv();
 pub const SHOW_TRAFFIC: Endpoint<(), TrafficQuery, Traffic> =

@@ -259,7 +259,7 @@ impl RuleTrial {
             Effect::Deny => "refused",
             Effect::Replace => "replaced the image in",
             Effect::Warn => "warned in",
-            Effect::Allow | Effect::Pin | Effect::Cooldown | Effect::Release => "applied to",
+            Effect::Allow | Effect::Pin | Effect::Cooldown => "applied to",
         };
         let period = format!("in the last {}", counted(self.days, "day"));
         let (accounts, teams) = (counted(self.principals, "account"), counted(self.teams, "team"));

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::story::{Step, Story};
-use crate::{Effect, Role, Rule, Time, UpstreamFailure};
+use crate::{Effect, Role, Rule, Time, UpstreamFailure, VerdictKind};
 
 /// The predicted outcome of a pull.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -103,6 +103,15 @@ pub struct TagDigest {
     pub first_seen_at: Time,
     /// Until when a cooldown rule keeps this new digest from being served; null if no rule holds it back.
     pub held_until: Option<Time>,
+    /// The verdict on the digest; null if it has none.
+    pub verdict: Option<VerdictKind>,
+}
+
+impl TagDigest {
+    /// Whether the digest is recalled or withdrawn.
+    pub fn is_blocked(&self) -> bool {
+        self.verdict.is_some_and(|kind| kind != VerdictKind::Released)
+    }
 }
 
 /// The deletion of an image from the cache.

@@ -142,8 +142,7 @@ pub struct ImageTag {
 /// The pulls of an image by a team.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TeamPulls {
-    /// The team. For CI jobs, this is the first segment of the project path, such as `shop` for `shop/web`. Any other
-    /// client is its own team, such as `token:ci`.
+    /// The team, such as `shop` or `token:ci`.
     pub team: String,
     /// How often the team has pulled the image.
     pub pulls: u64,

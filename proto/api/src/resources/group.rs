@@ -1,6 +1,8 @@
+use std::collections::BTreeMap;
 use std::fmt;
 
 use roadstead_proto::configuration::registry::{self as domain, GroupId, GroupRef};
+use roadstead_proto::configuration::team::Team;
 use roadstead_proto::limits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -40,6 +42,21 @@ pub enum GroupName {
     /// The path of the group, such as `platform/ci`.
     #[schemars(extend("pattern" = GROUP, "maxLength" = limits::GROUP_PATH_MAX))]
     Path(String),
+}
+
+/// The teams that a group has named.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Teams {
+    /// For each name, patterns of the team's GitLab groups and projects, GitHub repositories, Kubernetes namespaces and
+    /// tokens, such as `acme/shop-*` or `token:shop`. In a change, an empty list deletes the team, and other teams stay.
+    pub teams: BTreeMap<String, Vec<String>>,
+}
+
+impl From<&domain::Group> for Teams {
+    fn from(group: &domain::Group) -> Self {
+        let members = |team: &Team| team.members.iter().map(|pattern| pattern.as_str().to_owned()).collect();
+        Self { teams: group.teams.as_slice().iter().map(|team| (team.name.clone(), members(team))).collect() }
+    }
 }
 
 /// Filters a list by group.

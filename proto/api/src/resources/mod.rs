@@ -17,6 +17,7 @@ mod token;
 mod upstream;
 mod upstream_auth;
 mod upstream_spec;
+mod verdict;
 mod warm_up;
 
 pub use claim_rule::*;
@@ -36,4 +37,5 @@ pub use token::*;
 pub use upstream::*;
 pub use upstream_auth::*;
 pub use upstream_spec::*;
+pub use verdict::*;
 pub use warm_up::*;

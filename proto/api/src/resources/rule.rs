@@ -35,7 +35,7 @@ pub struct Rule {
     /// A date or a time in UTC at which the rule ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<String>,
-    /// The digest for `pin` and `release`.
+    /// The digest for `pin`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<String>,
     /// For `cooldown`: how long a new digest is held, such as `3d`; at most `30d`.
@@ -61,15 +61,13 @@ names! {
         Pin = "pin",
         /// Delays new digests of a tag: serves the newest digest that has been known for at least the rule's `delay`.
         Cooldown = "cooldown",
-        /// Serves the rule's `digest` at once, even if a `cooldown` rule would still delay it.
-        Release = "release",
     }
 }
 
 /// The rules of a group, as files and Terraform declare them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RulesSpec {
-    /// All rules of the group: at most 128, and any number of pins. Pins and releases that the list omits are kept.
+    /// All rules of the group: at most 128, and any number of pins. Pins that the list omits are kept.
     pub rules: Option<Vec<Rule>>,
 }
 
@@ -185,11 +183,10 @@ impl Rule {
         rules.iter().find(|rule| rule.to_domain().is_ok_and(|rule| rule.has_subject_of(new)))
     }
 
-    /// Whether the rule stays when a file that does not list it is applied. Operators add pins and releases by hand
+    /// Whether the rule stays when a file that does not list it is applied. Operators add pins by hand
     /// during an incident, and the next run of `roadstead apply` or Terraform must not remove them.
     pub fn is_manual_beside(&self, declared: &[Self]) -> bool {
-        matches!(self.effect, Effect::Pin | Effect::Release)
-            && self.to_domain().is_ok_and(|rule| Self::displaced(declared, &rule).is_none())
+        self.effect == Effect::Pin && self.to_domain().is_ok_and(|rule| Self::displaced(declared, &rule).is_none())
     }
 }
 

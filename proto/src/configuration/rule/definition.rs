@@ -1,16 +1,16 @@
 //! The fields of a rule, and their validation.
 
 use std::fmt;
-use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
-use super::patterns::{ImagePattern, Replacement, TagPattern, TeamPattern};
+use super::patterns::{ImagePattern, Replacement, TagPattern};
+use crate::configuration::team::TeamPattern;
 use crate::day::Day;
 use crate::image::digest::Digest;
 use crate::image::name::split_tag;
 use crate::image::pattern::PatternInput;
 use crate::limits;
-use crate::text::DisplayName;
+use crate::text::{DisplayName, Note};
 use crate::time::Timestamp;
 
 /// Most team patterns in one rule. Each is evaluated on every pull.
@@ -29,18 +29,7 @@ pub enum Effect {
     Pin,
     /// Holds new digests of a tag back: serves the newest digest that has been known for at least the rule's `delay`.
     Cooldown,
-    /// Serves the rule's `digest` at once, even if a `Cooldown` rule would still hold it back as too new.
-    Release,
 }
-
-/// A one-line text that is shown to clients: the reason of a rule, or the image to use instead.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Note(String);
-
-/// The text is not a valid [`Note`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("must be one line of 1 to {} characters", limits::RULE_NOTE_MAX)]
-pub struct NoteError;
 
 /// A rule of a group or an upstream.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -62,7 +51,7 @@ pub struct Rule {
     pub from: Option<Timestamp>,
     /// From this time, the rule has no effect.
     pub until: Option<Timestamp>,
-    /// The digest that a `pin` or `release` rule names. `None` for other effects.
+    /// The digest that a `pin` rule names. `None` for other effects.
     pub digest: Option<Digest>,
     /// How long a `cooldown` rule holds a new digest back; at most [`limits::COOLDOWN_MAX`]. `None` for other effects.
     pub delay: Option<Duration>,
@@ -102,8 +91,7 @@ pub enum RulesError {
 }
 
 impl Effect {
-    pub const ALL: [Self; 7] =
-        [Self::Allow, Self::Deny, Self::Warn, Self::Replace, Self::Pin, Self::Cooldown, Self::Release];
+    pub const ALL: [Self; 6] = [Self::Allow, Self::Deny, Self::Warn, Self::Replace, Self::Pin, Self::Cooldown];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -113,7 +101,6 @@ impl Effect {
             Self::Replace => "replace",
             Self::Pin => "pin",
             Self::Cooldown => "cooldown",
-            Self::Release => "release",
         }
     }
 
@@ -122,28 +109,6 @@ impl Effect {
     pub(super) fn competes_with(self, other: Self) -> bool {
         let is_about_name = |effect| matches!(effect, Self::Allow | Self::Deny | Self::Replace);
         self == other || (is_about_name(self) && is_about_name(other))
-    }
-}
-
-impl Note {
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-}
-
-impl FromStr for Note {
-    type Err = NoteError;
-
-    fn from_str(text: &str) -> Result<Self, NoteError> {
-        let fits = text.chars().count() <= limits::RULE_NOTE_MAX;
-        let valid = fits && !text.trim().is_empty() && !text.contains(char::is_control);
-        if valid { Ok(Self(text.to_owned())) } else { Err(NoteError) }
-    }
-}
-
-impl fmt::Display for Note {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
     }
 }
 
@@ -219,16 +184,15 @@ impl Rule {
     /// `replace` rule.
     pub(super) fn check(&self) -> Result<Option<Replacement>, String> {
         let effect = self.effect;
-        let has_digest = matches!(effect, Effect::Pin | Effect::Release);
         let is_cooldown = effect == Effect::Cooldown;
         let is_pin = effect == Effect::Pin;
         for (field, is_set, is_required, is_allowed) in [
             ("instead", self.instead.is_some(), effect == Effect::Replace, true),
-            ("tag", self.tag.is_some(), is_pin, effect != Effect::Release),
+            ("tag", self.tag.is_some(), is_pin, true),
             ("teams", !self.teams.is_empty(), false, !is_pin),
             ("registry", self.registry.is_some(), false, !is_pin),
             ("from", self.from.is_some(), false, !is_pin),
-            ("digest", self.digest.is_some(), has_digest, has_digest),
+            ("digest", self.digest.is_some(), is_pin, is_pin),
             ("delay", self.delay.is_some(), is_cooldown, is_cooldown),
             ("strict", self.strict, false, is_cooldown),
         ] {
@@ -238,7 +202,7 @@ impl Rule {
                 _ => {}
             }
         }
-        if has_digest && (self.image.as_str().contains('*') || self.tag.iter().any(|tag| !tag.0.is_exact())) {
+        if is_pin && (self.image.as_str().contains('*') || self.tag.iter().any(|tag| !tag.0.is_exact())) {
             return Err(format!("image must be one image, without wildcards, for the effect {}", effect.name()));
         }
         if self.delay > Some(limits::COOLDOWN_MAX) {
@@ -275,11 +239,7 @@ impl Rule {
         self.effect.competes_with(other.effect)
             && (&self.image, &self.tag) == (&other.image, &other.tag)
             && (&self.teams, &self.registry) == (&other.teams, &other.registry)
-            && match self.effect {
-                Effect::Pin => true,
-                Effect::Release => self.digest == other.digest,
-                _ => (self.from, self.until.is_some()) == (other.from, other.until.is_some()),
-            }
+            && (self.effect == Effect::Pin || (self.from, self.until.is_some()) == (other.from, other.until.is_some()))
     }
 
     /// The full name that a `replace` rule serves instead of `name`, which must match the rule.

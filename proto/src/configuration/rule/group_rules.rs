@@ -79,7 +79,7 @@ impl GroupRule {
             Effect::Cooldown => {
                 ("is new, and no older one is known, so it is not held", "will be held while it is new")
             }
-            Effect::Warn | Effect::Allow | Effect::Release => ("is discouraged", "will be discouraged"),
+            Effect::Warn | Effect::Allow => ("is discouraged", "will be discouraged"),
         };
         let [notice, announcement] = [now, later].map(|what| Notice::new(&rule, number, &format!("this image {what}")));
         Self { rule, number, replacement, notice, announcement }

@@ -1,10 +1,14 @@
 //! Selects the rules of a group that match a client and an image, and decides which of them denies, replaces or warns.
 
+use std::iter::repeat_with;
 use std::sync::Arc;
 
 use super::definition::Effect;
 use super::group_rules::{GroupRule, GroupRules, Notice};
 use super::precedence::precedence;
+use crate::configuration::team::Teams;
+use crate::configuration::verdict::{NamedVerdicts, Verdict, Verdicts};
+use crate::image::digest::Digest;
 use crate::image::name::Tag;
 use crate::image::pattern::PatternInput;
 use crate::limits;
@@ -19,14 +23,16 @@ const _: () = assert!(limits::GROUP_RULES_MAX <= Selection::BITS as usize);
 pub struct ClientRules {
     rules: GroupRules,
     selected: Selection,
+    verdicts: Verdicts,
     now: Timestamp,
 }
 
-/// The rules and pins that apply to one client and one full name, at one time.
+/// The rules, pins and verdicts that apply to one client and one full name, at one time.
 #[derive(Debug, Clone, Default)]
 pub struct ImageRules {
     matching: ClientRules,
     pins: Option<Arc<[GroupRule]>>,
+    verdicts: Option<NamedVerdicts>,
 }
 
 /// Prepares a tag for pattern matching. A signature tag (such as `sha256-<hex>.sig`) gives `None`, so that rules treat
@@ -38,18 +44,30 @@ pub(super) fn input(tag: Option<&Tag>) -> Option<PatternInput<'_>> {
 impl ClientRules {
     /// Selects the rules for a client of the registry with this name. `account` returns the client's identity, such as
     /// `job:shop/checkout`. It is called only if some rule is limited to certain teams.
-    pub fn new(rules: &GroupRules, registry: &str, account: impl FnOnce() -> String, now: Timestamp) -> Self {
+    pub fn new(
+        rules: &GroupRules,
+        teams: &Teams,
+        registry: &str,
+        account: impl FnOnce() -> String,
+        now: Timestamp,
+    ) -> Self {
         let has_teams = rules.by_precedence().iter().any(|one| !one.rule.teams.is_empty());
         let account = if has_teams { account() } else { String::new() };
+        let team = if has_teams { teams.of(&account) } else { "" };
         Self::of_all_clients(rules, now).filtered(|GroupRule { rule, .. }| {
             rule.registry.as_ref().is_none_or(|only| only == registry)
-                && (rule.teams.is_empty() || rule.teams.iter().any(|team| team.matches(&account)))
+                && (rule.teams.is_empty() || rule.teams.iter().any(|pattern| pattern.selects(&account, team)))
         })
     }
 
     /// Selects all rules, whichever teams and registries they name.
     pub fn of_all_clients(rules: &GroupRules, now: Timestamp) -> Self {
-        Self { rules: rules.clone(), selected: Selection::MAX, now }
+        Self { rules: rules.clone(), selected: Selection::MAX, verdicts: Verdicts::default(), now }
+    }
+
+    #[must_use]
+    pub fn with_verdicts(self, verdicts: Verdicts) -> Self {
+        Self { verdicts, ..self }
     }
 
     /// The rules for a replacement image. They have no `replace` rules, so that replacements cannot form a loop.
@@ -58,9 +76,12 @@ impl ClientRules {
         self.filtered(|one| one.rule.effect != Effect::Replace)
     }
 
-    /// Whether the group has neither rules nor pins.
-    pub fn is_empty(&self) -> bool {
-        self.rules.is_empty()
+    /// The rules for `count` images, if they do not depend on the names: the group has at most recalls. The list is
+    /// empty if it has nothing at all. This keeps pulls fast in such groups.
+    pub fn of_any_images(&self, count: usize) -> Option<Vec<ImageRules>> {
+        let count = if self.verdicts.is_empty() { 0 } else { count };
+        let of_image = || ImageRules { matching: self.clone(), ..ImageRules::default() };
+        (self.rules.is_empty() && !self.verdicts.has_names()).then(|| repeat_with(of_image).take(count).collect())
     }
 
     /// The rules for a full name, such as `docker.io/library/python`.
@@ -69,6 +90,7 @@ impl ClientRules {
         ImageRules {
             matching: self.filtered(|one| one.rule.image.matches_input(&input)),
             pins: self.rules.pins_of(name),
+            verdicts: self.verdicts.of_name(name),
         }
     }
 
@@ -103,6 +125,16 @@ impl ImageRules {
         self.pins.as_deref().unwrap_or_default().iter().filter(|pin| !pin.rule.has_ended(self.now()))
     }
 
+    /// Whether a verdict may concern a digest of the image.
+    pub fn has_verdicts(&self) -> bool {
+        !self.matching.verdicts.is_empty()
+    }
+
+    /// The verdict that decides about a digest. A recall comes first.
+    pub fn verdict_on(&self, digest: Digest) -> Option<&Verdict> {
+        self.matching.verdicts.recall(&digest).or_else(|| self.verdicts.as_ref()?.get(&digest))
+    }
+
     pub(super) fn in_force(&self, effect: Effect) -> impl Iterator<Item = &GroupRule> {
         self.matching().filter(move |one| one.rule.effect == effect && one.rule.is_in_force(self.now()))
     }
@@ -119,7 +151,7 @@ impl ImageRules {
 
     /// The rule that denies or replaces the tag now, if any. `tag` is `None` for a request by digest, which is never
     /// replaced.
-    pub fn verdict(&self, tag: Option<&Tag>) -> Option<&GroupRule> {
+    pub fn denying_or_replacing(&self, tag: Option<&Tag>) -> Option<&GroupRule> {
         self.deciding(Effect::Deny, tag, self.now()).filter(|one| one.rule.effect != Effect::Allow)
     }
 
@@ -181,6 +213,6 @@ impl ImageRules {
 
     /// The rule that denies the tag now, if any.
     pub fn denial(&self, tag: Option<&Tag>) -> Option<&GroupRule> {
-        self.verdict(tag).filter(|one| one.rule.effect == Effect::Deny)
+        self.denying_or_replacing(tag).filter(|one| one.rule.effect == Effect::Deny)
     }
 }

@@ -33,10 +33,10 @@ mod precedence;
 mod text;
 mod upstream_policy;
 
-pub use definition::{Effect, Note, NoteError, Rule, RuleFields, RulesError};
+pub use definition::{Effect, Rule, RuleFields, RulesError};
 pub use group_rules::{GroupRule, GroupRules, Notice, at_hub};
 pub use matching_rules::{ClientRules, ImageRules};
-pub use patterns::{ImagePattern, OwnedImages, OwnedImagesError, TagPattern, TeamPattern};
-pub use pins_and_cooldowns::{Choice, Held};
+pub use patterns::{ImagePattern, OwnedImages, OwnedImagesError, TagPattern};
+pub use pins_and_cooldowns::{Choice, Held, Pin, Refused};
 pub use text::{RuleTextError, duration_text, time_text};
 pub use upstream_policy::{RuleVerdict, Rules, UpstreamPolicy};

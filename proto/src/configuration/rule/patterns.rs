@@ -2,7 +2,6 @@
 
 use std::str::FromStr;
 
-use crate::configuration::team::team;
 use crate::image::name::{RepositoryName, Tag, split_host, split_tag};
 use crate::image::namespace::Namespace;
 use crate::image::pattern::{Pattern, PatternError, PatternInput, Specificity};
@@ -10,8 +9,6 @@ use crate::limits;
 
 /// The maximum number of image patterns that can be reserved for one upstream. Each is evaluated on every pull.
 const OWNED_IMAGES_MAX: usize = 50;
-/// The maximum length of a team pattern, which limits a rule to some clients. It fits the path of a CI project.
-const TEAM_MAX: usize = 255;
 
 /// A pattern of image names, with or without a host.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -24,10 +21,6 @@ pub struct ImagePattern {
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct TagPattern(pub(super) Pattern);
-
-/// A pattern of teams, such as `shop` or `token:ci`, or of projects, such as `shop/web/**`.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct TeamPattern(Pattern);
 
 /// The image that a `replace` rule serves instead of the requested one: `HOST/REPOSITORY[:TAG]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -164,28 +157,6 @@ impl FromStr for TagPattern {
     fn from_str(text: &str) -> Result<Self, PatternError> {
         let allowed = |char: char| char.is_ascii_alphanumeric() || matches!(char, '.' | '_' | '-');
         Pattern::parse(text, limits::TAG_MAX, allowed).map(Self)
-    }
-}
-
-impl TeamPattern {
-    /// The pattern as written.
-    pub fn as_str(&self) -> &str {
-        self.0.as_str()
-    }
-
-    /// Whether the pattern matches a client's team or CI project. For the account `job:shop/checkout`, the team is
-    /// `shop` and the project is `shop/checkout`.
-    pub fn matches(&self, account: &str) -> bool {
-        self.0.matches(team(account)) || account.strip_prefix("job:").is_some_and(|project| self.0.matches(project))
-    }
-}
-
-impl FromStr for TeamPattern {
-    type Err = PatternError;
-
-    /// Refuses commas, because they separate the teams in the text form of a rule.
-    fn from_str(text: &str) -> Result<Self, PatternError> {
-        Pattern::parse(text.trim(), TEAM_MAX, |char| char != ',' && !crate::text::is_deceptive(char)).map(Self)
     }
 }
 

@@ -1,5 +1,6 @@
-//! Decides which digest a tag gets: the pinned one, else the newest one that is old enough for a cooldown, else the
-//! current one. The decision is a pure function of the rules, the tag's history and the time.
+//! Decides which digest a tag gets: the pinned one, else the newest one that is acceptable. That is a digest which is
+//! neither recalled nor withdrawn, and is old enough for a cooldown. The decision is a pure function of the rules, the
+//! verdicts, the tag's history and the time.
 //!
 //! Pulls, warm-ups, explanations and the eviction all use it. A request by digest is refused if no tag could get that
 //! digest yet.
@@ -9,19 +10,42 @@ use std::time::Duration;
 use super::definition::Effect;
 use super::group_rules::{GroupRule, Notice};
 use super::matching_rules::{ImageRules, input};
+use crate::configuration::verdict::{Verdict, VerdictKind};
 use crate::image::digest::Digest;
 use crate::image::name::Tag;
 use crate::image::tag_history::{DigestTags, SeenDigest, TagHistory};
 use crate::time::Timestamp;
 
-/// The digest that a rule selects for a tag. A `pin` rule fixes the digest, and a `cooldown` rule delays new digests.
+/// The digest to which a `pin` rule fixes a tag.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Pin<'a> {
+    pub digest: Digest,
+    pub rule: &'a GroupRule,
+}
+
+/// The digest that a tag gets by a pin, a cooldown or a verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Choice<'a> {
     pub digest: Digest,
-    pub rule: &'a GroupRule,
+    /// The pin or the cooldown. `None` if the tag only falls back from a recalled or withdrawn digest.
+    pub rule: Option<&'a GroupRule>,
     /// Whether the digest is served although it is newer than the rule's minimum age, because the tag has no older
     /// digest.
     pub is_young: bool,
+    /// Whether the upstream was last known to have the digest before its cooldown ended. It must be asked again, because
+    /// a publisher deletes a poisoned image.
+    pub is_unconfirmed: bool,
+    /// Like `is_unconfirmed`, for the first digest of the tag. That was held only if another upstream had the name before.
+    pub is_unconfirmed_first: bool,
+}
+
+/// Why a tag gets no digest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Refused<'a> {
+    Held(Held<'a>),
+    /// The cooldown has ended, but the upstream does not confirm that it still has the image.
+    Unconfirmed(&'a GroupRule),
+    Blocked(&'a Verdict),
 }
 
 /// The reason for refusing a pull: a `cooldown` rule demands a minimum age, and every available digest is too new.
@@ -31,21 +55,45 @@ pub struct Held<'a> {
     pub until: Timestamp,
 }
 
+impl<'a> From<Pin<'a>> for Choice<'a> {
+    fn from(Pin { digest, rule }: Pin<'a>) -> Self {
+        Self::new(digest, Some(rule))
+    }
+}
+
 impl<'a> Choice<'a> {
+    fn new(digest: Digest, rule: Option<&'a GroupRule>) -> Self {
+        Self { digest, rule, is_young: false, is_unconfirmed: false, is_unconfirmed_first: false }
+    }
+
+    /// What has decided, to follow "by" in a sentence.
+    pub fn reason(&self) -> String {
+        self.rule.map_or_else(|| "a recall or withdrawal of its newer image".to_owned(), ToString::to_string)
+    }
+
     /// The warning for the client, if any. A client is warned if the tag is pinned, or if it gets a digest that has not
     /// reached the minimum age of a `cooldown` rule. It is not warned if it gets an older digest in place of one that
     /// is too new.
     pub fn notice(&self) -> Option<&'a Notice> {
-        (self.is_young || self.rule.rule.effect == Effect::Pin).then_some(&self.rule.notice)
+        self.rule.filter(|one| self.is_young || one.rule.effect == Effect::Pin).map(|one| &one.notice)
     }
 }
 
 impl ImageRules {
-    /// The pin of a tag, if it has one.
-    pub fn pin(&self, tag: &Tag) -> Option<Choice<'_>> {
+    /// The verdict that keeps a digest from being served, if any.
+    pub fn blocking(&self, digest: Digest) -> Option<&Verdict> {
+        self.verdict_on(digest).filter(|verdict| verdict.kind != VerdictKind::Released)
+    }
+
+    fn is_released(&self, digest: Digest) -> bool {
+        self.verdict_on(digest).is_some_and(|verdict| verdict.kind == VerdictKind::Released)
+    }
+
+    /// The pin of a tag, unless its digest is blocked.
+    pub fn pin(&self, tag: &Tag) -> Option<Pin<'_>> {
         let rule =
             self.pins().find(|pin| pin.rule.tag.as_ref().is_some_and(|pinned| pinned.as_str() == tag.as_str()))?;
-        rule.rule.digest.map(|digest| Choice { digest, rule, is_young: false })
+        rule.rule.digest.filter(|digest| self.blocking(*digest).is_none()).map(|digest| Pin { digest, rule })
     }
 
     /// The cooldown of a tag, if it has one. Signature tags have none: their content is checked like a pull by digest.
@@ -63,50 +111,82 @@ impl ImageRules {
         self.in_force(Effect::Cooldown).any(|one| one.rule.strict)
     }
 
-    /// Selects the digest to serve for a tag. A `pin` rule fixes the digest, and a `cooldown` rule delays new digests.
-    /// `None` if no such rule applies, so that the tag's current digest is served. `history` is only used for
-    /// cooldowns.
+    /// Selects the digest to serve for a tag. `None` if no pin, cooldown or verdict applies, so that the tag's current
+    /// digest is served. `unavailable` are digests of `history` that turned out to be gone or unconfirmed.
     ///
     /// # Errors
-    /// If a strict cooldown holds back all digests of the tag.
-    pub fn choose(&self, tag: &Tag, history: &[SeenDigest]) -> Result<Option<Choice<'_>>, Held<'_>> {
+    /// If no digest of the tag is acceptable.
+    pub fn choose(
+        &self,
+        tag: &Tag,
+        history: &[SeenDigest],
+        unavailable: &[Digest],
+    ) -> Result<Option<Choice<'_>>, Refused<'_>> {
         if let Some(pin) = self.pin(tag) {
-            return Ok(Some(pin));
+            return Ok(Some(pin.into()));
         }
-        let Some(rule) = self.cooldown(tag) else { return Ok(None) };
-        let mut first: Option<(Timestamp, Digest)> = None;
-        for seen in history {
+        let Some(current) = history.first() else { return Ok(None) };
+        let blocked = self.blocking(current.digest).map(Refused::Blocked);
+        let mut usable =
+            history.iter().filter(|seen| !unavailable.contains(&seen.digest) && self.blocking(seen.digest).is_none());
+        let Some(rule) = self.cooldown(tag) else {
+            return blocked
+                .map(|blocked| usable.next().map(|seen| Choice::new(seen.digest, None)).ok_or(blocked))
+                .transpose();
+        };
+        let is_never_held = |digest| {
+            !rule.rule.strict
+                && history
+                    .iter()
+                    .rev()
+                    .min_by_key(|seen| seen.first_seen_at)
+                    .is_some_and(|first| first.digest == digest)
+        };
+        let mut next: Option<(Timestamp, Digest)> = None;
+        for seen in usable {
             let Some(until) = self.end_of_hold(rule, seen) else {
-                return Ok(Some(Choice { digest: seen.digest, rule, is_young: false }));
+                let was_held = self.hold(rule, seen).is_some_and(|until| seen.last_seen_at < until);
+                let choice = Choice::new(seen.digest, Some(rule));
+                return Ok(Some(match is_never_held(seen.digest) {
+                    true => Choice { is_unconfirmed_first: was_held, ..choice },
+                    false => Choice { is_unconfirmed: was_held, ..choice },
+                }));
             };
-            first = first.filter(|(earliest, _)| *earliest < until).or(Some((until, seen.digest)));
+            next = next.filter(|(earliest, _)| *earliest < until).or(Some((until, seen.digest)));
         }
-        match first {
-            Some((until, _)) if rule.rule.strict => Err(Held { rule, until }),
-            first => Ok(first.map(|(_, digest)| Choice { digest, rule, is_young: true })),
+        match next {
+            Some((_, digest)) if is_never_held(digest) => {
+                Ok(Some(Choice { is_young: true, ..Choice::new(digest, Some(rule)) }))
+            }
+            Some((until, _)) => Err(Refused::Held(Held { rule, until })),
+            None => Err(blocked.unwrap_or(Refused::Unconfirmed(rule))),
         }
     }
 
-    /// The cooldown and its earliest end, if it finds no digest in `history` that is old enough.
+    /// The cooldown and its earliest end, if it finds no digest in `history` that is acceptable.
     pub fn holds_all(&self, tag: &Tag, history: &[SeenDigest]) -> Option<Held<'_>> {
         let rule = self.cooldown(tag)?;
+        let usable = history.iter().filter(|seen| self.blocking(seen.digest).is_none());
         // `None`, for a digest that is not held, is the minimum.
-        Some(Held { rule, until: history.iter().map(|seen| self.end_of_hold(rule, seen)).min()?? })
+        let earliest = usable.map(|seen| self.end_of_hold(rule, seen)).min();
+        Some(Held { rule, until: earliest.unwrap_or(history.first().map(|_| self.now()))? })
     }
 
-    /// Until when `cooldown` keeps a new digest from being served. `None` if the digest is old enough, or if a
-    /// `release` rule exempts it.
+    /// When `cooldown` ends or has ended for a digest. `None` if it has no delay, or if the digest is released.
+    fn hold(&self, cooldown: &GroupRule, seen: &SeenDigest) -> Option<Timestamp> {
+        let delay = cooldown.rule.delay.filter(|delay| !delay.is_zero() && !self.is_released(seen.digest))?;
+        Some(seen.first_seen_at.after(delay))
+    }
+
+    /// Until when `cooldown` keeps a new digest from being served. `None` if the digest is old enough or released.
     pub fn end_of_hold(&self, cooldown: &GroupRule, seen: &SeenDigest) -> Option<Timestamp> {
-        let delay = cooldown.rule.delay.filter(|delay| !delay.is_zero())?;
-        let until = seen.first_seen_at.after(delay);
-        (self.now() < until && self.in_force(Effect::Release).all(|one| one.rule.digest != Some(seen.digest)))
-            .then_some(until)
+        self.hold(cooldown, seen).filter(|until| self.now() < *until)
     }
 
-    /// Whether the digest is exempt from the minimum age that `cooldown` rules require, because a `pin` or `release`
-    /// rule names it. If the digest is an image index, the exemption extends to the manifests in it.
+    /// Whether no cooldown holds the digest, because it is pinned or released. For an index, that extends to its
+    /// platforms.
     fn is_exempt(&self, digest: Digest) -> bool {
-        self.pins().chain(self.in_force(Effect::Release)).any(|one| one.rule.digest == Some(digest))
+        self.is_released(digest) || self.pins().any(|one| one.rule.digest == Some(digest))
     }
 
     /// Whether a manifest that was cached at `cached_at` may still be too new for a `cooldown` rule, which requires a
@@ -128,7 +208,7 @@ impl ImageRules {
         }
         let tagged = known.tags.iter().map(|one| {
             let first_seen_at = one.first_seen_at.min(manifest.first_seen_at);
-            (one.tag.as_ref(), SeenDigest { digest: one.digest, first_seen_at }, one.is_first)
+            (one.tag.as_ref(), SeenDigest::new(one.digest, first_seen_at), one.is_first)
         });
         let untagged = known.tags.is_empty().then_some((None, manifest, true));
         let mut notice = None;
@@ -152,13 +232,15 @@ impl ImageRules {
     }
 
     /// Whether the rules may protect any digest of the repository from eviction (see [`ImageRules::kept_digests`]).
-    /// Only `pin` and `cooldown` rules do.
+    /// Only pins, cooldowns and verdicts do.
     pub fn may_keep_digests(&self) -> bool {
-        self.pins().next().is_some() || self.matching().any(|one| one.rule.effect == Effect::Cooldown)
+        self.has_verdicts()
+            || self.pins().next().is_some()
+            || self.matching().any(|one| one.rule.effect == Effect::Cooldown)
     }
 
     /// The digests that must not be evicted from the cache. These are pinned digests, new digests still delayed by a
-    /// `cooldown` rule, and the older digests served in their place. Rules with a future start date count too.
+    /// `cooldown` rule, and the older digests served in place of held or blocked ones. Rules with a future start date count too.
     pub fn kept_digests(&self, tags: &[(Tag, TagHistory)]) -> Vec<Digest> {
         let is_lasting = |one: &&GroupRule| one.rule.effect == Effect::Cooldown && !one.rule.has_ended(self.now());
         let mut kept: Vec<Digest> = self.pins().filter_map(|one| one.rule.digest).collect();
@@ -169,8 +251,9 @@ impl ImageRules {
             let longest = cooldowns.filter_map(|one| one.rule.delay).max().unwrap_or(Duration::ZERO);
             // `held` is the length of the history up to its last digest that is still too new to serve. The search runs
             // backwards, because the history is not sorted by age: a roll-back moves an old digest to the front.
-            let held =
-                history.iter().rposition(|seen| self.now().since(seen.first_seen_at) < longest).map_or(0, |at| at + 1);
+            let is_new = |seen: &SeenDigest| self.now().since(seen.first_seen_at) < longest;
+            let held = history.iter().rposition(is_new).map_or(0, |at| at + 1);
+            let held = held + history[held..].iter().take_while(|seen| self.blocking(seen.digest).is_some()).count();
             kept.extend(
                 history.iter().take(held + 1).filter(|_| held > 0 && history.len() > 1).map(|seen| seen.digest),
             );

@@ -1,5 +1,8 @@
 use super::*;
+use crate::configuration::registry::GroupId;
 use crate::configuration::rule::{ClientRules, GroupRules};
+use crate::configuration::team::Teams;
+use crate::configuration::verdict::Verdicts;
 use crate::day::Day;
 use crate::image::tag_history::DigestTag;
 
@@ -9,11 +12,22 @@ const SHOP: &str = "job:shop/web/cart";
 /// The rules for a job of the team `shop` in the registry `ci`.
 fn client_rules(texts: &[&str]) -> ClientRules {
     let rules = GroupRules::new(texts.iter().map(|text| text.parse().unwrap()).collect()).unwrap();
-    ClientRules::new(&rules, "ci", || SHOP.to_owned(), TODAY.start())
+    ClientRules::new(&rules, &Teams::default(), "ci", || SHOP.to_owned(), TODAY.start())
 }
 
+/// Besides rules, `texts` may have verdicts on the digests of [`seen`], such as `recalled 2`.
 fn rules_of(texts: &[&str], name: &str) -> ImageRules {
-    client_rules(texts).of_image(name)
+    let verdict = |text: &&str| {
+        let (kind, days) = text.split_once(' ')?;
+        let kind = [VerdictKind::Recalled, VerdictKind::Released, VerdictKind::Withdrawn]
+            .into_iter()
+            .find(|one| one.name() == kind)?;
+        let name = (kind != VerdictKind::Recalled).then(|| "a.io/b".to_owned());
+        Some(Verdict { name, ..Verdict::new(kind, seen(days.parse().ok()?).digest) })
+    };
+    let rules: Vec<_> = texts.iter().copied().filter(|text| verdict(text).is_none()).collect();
+    let verdicts = Verdicts::by_group(texts.iter().filter_map(verdict).collect())(GroupId(1));
+    client_rules(&rules).with_verdicts(verdicts).of_image(name)
 }
 
 fn tag(text: &str) -> Tag {
@@ -22,7 +36,7 @@ fn tag(text: &str) -> Tag {
 
 /// The digest that appeared so many days ago.
 fn seen(days: u32) -> SeenDigest {
-    SeenDigest { digest: Digest::sha256(&days.to_be_bytes()), first_seen_at: TODAY.before(days).start() }
+    SeenDigest::new(Digest::sha256(&days.to_be_bytes()), TODAY.before(days).start())
 }
 
 #[test]
@@ -34,7 +48,8 @@ fn the_most_specific_rule_in_force_decides_and_a_later_one_warns() {
         (&["deny **/b"], Some(1), None),
         (&["deny a.io/b for shop"], Some(1), None),
         (&["deny a.io/b for shop/web/**"], Some(1), None),
-        (&["deny a.io/b for data, shop/web"], None, None),
+        (&["deny a.io/b for data, shop/web"], Some(1), None),
+        (&["deny a.io/b for data, shop/we"], None, None),
         (&["deny a.io/b", "allow a.io/b for shop"], None, None),
         (&["deny a.io/b", "allow a.io/* for shop"], Some(1), None),
         (&["replace a.io/b with a.io/c", "deny a.io/b"], Some(2), None),
@@ -55,7 +70,11 @@ fn the_most_specific_rule_in_force_decides_and_a_later_one_warns() {
     ] {
         let rules = rules_of(texts, "a.io/b");
         let warning = rules.warning(Some(&tag("1"))).map(|(rule, _)| rule.number);
-        assert_eq!((rules.verdict(Some(&tag("1"))).map(|rule| rule.number), warning), (decides, warns), "{texts:?}");
+        assert_eq!(
+            (rules.denying_or_replacing(Some(&tag("1"))).map(|rule| rule.number), warning),
+            (decides, warns),
+            "{texts:?}"
+        );
     }
 }
 
@@ -78,40 +97,49 @@ fn a_rule_for_one_registry_ranks_below_images_and_teams_and_above_dates() {
 fn a_digest_is_not_replaced_and_neither_is_a_replacement() {
     let all = client_rules(&["replace a.io/** with b.io/c/**", "replace b.io/c/** with a.io/**", "deny b.io/c/x/y:2"]);
     let rules = all.of_image("a.io/x/y");
-    assert_eq!(rules.verdict(None), None);
-    let name = rules.verdict(Some(&tag("1"))).unwrap().replacement("a.io/x/y").unwrap();
+    assert_eq!(rules.denying_or_replacing(None), None);
+    let name = rules.denying_or_replacing(Some(&tag("1"))).unwrap().replacement("a.io/x/y").unwrap();
     assert_eq!(name, "b.io/c/x/y");
     let of_target = all.without_replacements().of_image(&name);
-    assert_eq!(["1", "2"].map(|text| of_target.verdict(Some(&tag(text))).map(|rule| rule.number)), [None, Some(3)]);
+    assert_eq!(
+        ["1", "2"].map(|text| of_target.denying_or_replacing(Some(&tag(text))).map(|rule| rule.number)),
+        [None, Some(3)]
+    );
 }
 
 #[test]
 fn a_tag_stands_for_its_pin_or_for_the_newest_digest_that_is_old_enough() {
     let pin = format!("pin a.io/b:1 to {}", seen(1).digest);
-    let release = format!("release a.io/b@{}", seen(2).digest);
     for (texts, history, expected) in [
         (&["cooldown a.io/b:2 3d"][..], &[1, 5][..], Ok(None)),
         (&["cooldown a.io/b 3d"], &[1, 2, 3, 4], Ok(Some((3, false)))),
         (&["cooldown a.io/b 3d"], &[9, 4], Ok(Some((9, false)))),
         (&["cooldown a.io/b 3d"], &[0, 2, 1], Ok(Some((2, true)))),
-        (&["cooldown a.io/b 3d strict"], &[1, 2], Err(TODAY.after(1))),
+        (&["cooldown a.io/b 3d strict"], &[1, 2], Err(Some(TODAY.after(1)))),
+        (&["recalled 1"], &[0, 1], Ok(None)),
+        (&["recalled 0", "withdrawn 1"], &[0, 1, 2], Ok(Some((2, false)))),
+        (&["recalled 0"], &[0], Err(None)),
+        (&["recalled 1", &pin], &[0, 1], Ok(None)),
+        (&["cooldown a.io/b 3d", "recalled 4"], &[1, 4, 5], Ok(Some((5, false)))),
+        (&["cooldown a.io/b 3d", "recalled 5"], &[1, 5], Err(Some(TODAY.after(2)))),
+        (&["cooldown a.io/b 3d", "released 1", "recalled 1"], &[1, 5], Ok(Some((5, false)))),
         (&["cooldown ** 3d", "cooldown a.io/b 0s"], &[0, 5], Ok(Some((0, false)))),
-        (&["cooldown a.io/b 3d", &release], &[1, 2, 5], Ok(Some((2, false)))),
+        (&["cooldown a.io/b 3d", "released 2"], &[1, 2, 5], Ok(Some((2, false)))),
         (&["cooldown a.io/b 3d strict", &pin], &[], Ok(Some((1, false)))),
         (&[&format!("{pin} until 2026-12-31")], &[0, 1], Ok(None)),
     ] {
         let rules = rules_of(texts, "a.io/b");
         let history: Vec<_> = history.iter().copied().map(seen).collect();
-        let chosen = rules.choose(&tag("1"), &history);
+        let chosen = rules.choose(&tag("1"), &history, &[]);
         let chosen = chosen.map(|choice| choice.map(|choice| (choice.digest, choice.is_young)));
         let expected = expected.map(|choice| choice.map(|(days, is_young)| (seen(days).digest, is_young)));
-        assert_eq!(chosen.map_err(|held| Day::of(held.until)), expected, "{texts:?}");
+        let end_of_hold = |refused| if let Refused::Held(held) = refused { Some(Day::of(held.until)) } else { None };
+        assert_eq!(chosen.map_err(end_of_hold), expected, "{texts:?}");
     }
 }
 
 #[test]
 fn a_platform_is_held_only_if_all_of_its_indexes_are() {
-    let release = format!("release a.io/b@{}", seen(1).digest);
     for (texts, tags, expected) in [
         (&["cooldown a.io/b 3d"][..], &[][..], Ok(true)),
         (&["cooldown a.io/b 3d strict"], &[], Err(3)),
@@ -121,10 +149,10 @@ fn a_platform_is_held_only_if_all_of_its_indexes_are() {
         (&["cooldown a.io/b 3d strict"], &[("2", 1, true)], Err(2)),
         (&["cooldown a.io/b 3d strict"], &[("", 3, true)], Ok(false)),
         (&["cooldown a.io/b:1 3d"], &[("1", 1, false), ("2", 1, false)], Ok(false)),
-        (&["cooldown a.io/b 3d", &release], &[("1", 1, false)], Ok(false)),
+        (&["cooldown a.io/b 3d", "released 1"], &[("1", 1, false)], Ok(false)),
     ] {
         let tag_of = |&(text, days, is_first): &(&str, u32, bool)| {
-            let SeenDigest { digest, first_seen_at } = seen(days);
+            let SeenDigest { digest, first_seen_at, .. } = seen(days);
             DigestTag { tag: text.parse().ok(), digest, first_seen_at, is_first }
         };
         let known = DigestTags { tags: tags.iter().map(tag_of).collect() };
@@ -141,4 +169,23 @@ fn a_cooldown_keeps_images_only_while_it_holds_one() {
         let kept = rules_of(&["cooldown ** 3d"], "a.io/b").kept_digests(&[(tag("1"), history)]);
         assert_eq!(kept, expected.iter().map(|days| seen(*days).digest).collect::<Vec<_>>());
     }
+}
+
+#[test]
+fn a_held_digest_needs_a_confirmation_unless_the_upstream_had_it_after_its_cooldown() {
+    let needs = |texts: &[&str], history: &[SeenDigest]| {
+        rules_of(texts, "a.io/b").choose(&tag("1"), history, &[]).unwrap().unwrap().is_unconfirmed
+    };
+    let seen_again = |days: u32| SeenDigest { last_seen_at: TODAY.before(days).start(), ..seen(5) };
+    assert!(needs(&["cooldown ** 3d"], &[seen_again(3), seen(9)]));
+    assert!(!needs(&["cooldown ** 3d"], &[seen_again(2), seen(9)]));
+    assert!(!needs(&["cooldown ** 3d", "released 5"], &[seen(5), seen(9)]));
+    assert!(!needs(&["cooldown ** 3d"], &[seen(5)]), "the first digest was not held");
+    assert!(needs(&["cooldown ** 3d strict"], &[seen(5)]));
+}
+
+#[test]
+fn a_withdrawal_holds_only_under_its_name() {
+    assert!(rules_of(&["withdrawn 1"], "a.io/b").blocking(seen(1).digest).is_some());
+    assert!(rules_of(&["withdrawn 1"], "a.io/c").blocking(seen(1).digest).is_none());
 }

@@ -1,9 +1,9 @@
 //! Parses and prints a rule as one line of text. The line omits the rule's reason and its recommended image. These are
-//! the seven forms, where upper-case words are placeholders and brackets mark optional parts:
+//! the six forms, where upper-case words are placeholders and brackets mark optional parts:
 //!
 //! ```text
 //! allow IMAGE[:TAG]      replace IMAGE[:TAG] with IMAGE[:TAG]      cooldown IMAGE[:TAG] DELAY [strict]
-//! deny IMAGE[:TAG]       pin IMAGE:TAG to DIGEST                   release IMAGE@DIGEST
+//! deny IMAGE[:TAG]       pin IMAGE:TAG to DIGEST
 //! warn IMAGE[:TAG]
 //! ```
 //!
@@ -15,7 +15,7 @@ use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
 use super::definition::{Effect, Rule, RuleFields};
-use super::patterns::TeamPattern;
+use crate::configuration::team::TeamPattern;
 use crate::day::Day;
 use crate::image::name::split_tag;
 use crate::time::Timestamp;
@@ -23,9 +23,7 @@ use crate::time::Timestamp;
 /// The text is not a [`Rule`]. The error message is meant to follow the invalid text in a sentence.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RuleTextError {
-    #[error(
-        "is not a rule; it begins with allow, deny, warn, replace, pin, cooldown or release, as in 'deny quay.io/**'"
-    )]
+    #[error("is not a rule; it begins with allow, deny, warn, replace, pin or cooldown, as in 'deny quay.io/**'")]
     Effect,
     #[error("is not a rule; write `{} {}`, and optionally `in REGISTRY`, `from DATE`, `until DATE` and `for TEAM, …`", .0.name(), form(*.0))]
     Form(Effect),
@@ -39,7 +37,6 @@ fn form(effect: Effect) -> &'static str {
         Effect::Replace => "IMAGE[:TAG] with IMAGE[:TAG]",
         Effect::Pin => "IMAGE:TAG to DIGEST",
         Effect::Cooldown => "IMAGE[:TAG] DELAY [strict]",
-        Effect::Release => "IMAGE@DIGEST",
     }
 }
 
@@ -71,7 +68,6 @@ impl fmt::Display for Rule {
         match (self.effect, &self.instead, self.digest, self.delay) {
             (Effect::Replace, Some(target), ..) => write!(f, " with {target}")?,
             (Effect::Pin, _, Some(digest), _) => write!(f, " to {digest}")?,
-            (Effect::Release, _, Some(digest), _) => write!(f, "@{digest}")?,
             (.., Some(delay)) => write!(f, " {}{}", duration_text(delay), if self.strict { " strict" } else { "" })?,
             _ => {}
         }
@@ -103,10 +99,9 @@ impl FromStr for Rule {
         let malformed = || RuleTextError::Form(effect);
         let [_, image, rest @ ..] = &words[..] else { return Err(malformed()) };
         let mut fields = RuleFields { registry, ..RuleFields::default() };
-        match (effect, split_tag(image)) {
-            (Effect::Release, _) => (fields.image, fields.digest) = image.split_once('@').ok_or_else(malformed)?,
-            (_, (_, Some(""))) => return Err(malformed()),
-            (_, (name, tag)) => (fields.image, fields.tag) = (name, tag.unwrap_or_default()),
+        match split_tag(image) {
+            (_, Some("")) => return Err(malformed()),
+            (name, tag) => (fields.image, fields.tag) = (name, tag.unwrap_or_default()),
         }
         let mut rest = rest;
         match (effect, rest) {
@@ -166,7 +161,6 @@ mod tests {
             ("cooldown ** 72h strict", "cooldown ** 3d strict".into()),
             ("cooldown a:nightly 90m", "cooldown a:nightly 90m".into()),
             (&format!("pin a:1 to {digest}"), format!("pin a:1 to {digest}")),
-            (&format!("release a@{digest}"), format!("release a@{digest}")),
         ] {
             let rule: Rule = written.parse().unwrap();
             assert_eq!((rule.to_string(), printed.parse()), (printed, Ok(rule)));

@@ -3,10 +3,12 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::configuration::rule::{Note, NoteError, TagPattern};
+use crate::configuration::rule::TagPattern;
 use crate::image::digest::Digest;
 use crate::image::name::Reference;
 use crate::image::pattern::Pattern;
+use crate::text::Note;
+use crate::text::NoteError;
 
 fn decide(rules: &Rules, repository: &RepositoryName, reference: &Reference) -> RuleVerdict {
     UpstreamPolicy::new(rules, &OwnedImages::default(), &[]).decide(repository, reference.tag())

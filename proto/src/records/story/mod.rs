@@ -11,6 +11,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::configuration::registry::{GroupId, RegistryId};
+use crate::configuration::team::ANONYMOUS;
 use crate::image::name::{Reference, RepositoryName};
 pub use crate::pb::meta::v1::StorySpace;
 use crate::time::Timestamp;
@@ -24,9 +25,6 @@ pub const STORIES_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// The size limit in bytes for one message in the diagnostic record of a request. A limit is needed, because the
 /// message can quote an upstream's response.
 const STEP_TEXT_MAX: usize = 400;
-
-/// The account of clients without a token.
-pub const ANONYMOUS: &str = "anonymous";
 
 /// Why a pull failed, was slow, or needed a fallback.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

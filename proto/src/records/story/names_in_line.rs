@@ -11,7 +11,7 @@ use crate::image::digest::Digest;
 use crate::image_reference::{ImageReference, takes_value, with_reference};
 
 /// Longest request id that a gateway accepts from a client.
-pub const REQUEST_ID_MAX: usize = 64;
+const REQUEST_ID_MAX: usize = 64;
 
 /// Words that are usually followed by an image name, in lower case.
 const BEFORE_IMAGE: [&str; 7] = ["image", "pull", "pulled", "pulling", "pullimage", "reference", "repository"];

@@ -123,7 +123,7 @@ impl StoryQuery {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::records::story::ANONYMOUS;
+    use crate::configuration::team::ANONYMOUS;
 
     fn found(query: &StoryQuery, stories: &[Story]) -> Vec<String> {
         let mut found = FoundStories::default();

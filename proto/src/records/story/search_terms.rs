@@ -6,7 +6,7 @@ use std::fmt;
 
 use super::client_error_phrases::{SYMPTOMS, Symptom, has_any, symptoms_in};
 use super::last_failure_in_ci_log::{self, NO_ERROR};
-pub use super::names_in_line::{REQUEST_ID_MAX, is_request_id};
+pub use super::names_in_line::is_request_id;
 use super::names_in_line::{failed_digests, images_in, marked, request_ids_in};
 use super::{Cause, Story};
 use crate::configuration::registry::RegistryId;

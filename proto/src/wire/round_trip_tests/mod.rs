@@ -131,7 +131,7 @@ proptest! {
         let (a, b, c, d, e, position, anonymous_pull) = numbers;
         let (name, description) = texts;
         let (created_at, updated_at) = at;
-        assert_round_trip(&Group { id: GroupId(a), path: name.clone(), rules: group_rules(), created_at });
+        assert_round_trip(&Group { id: GroupId(a), path: name.clone(), rules: group_rules(), teams: Default::default(), created_at });
         assert_round_trip(&Link { id: LinkId(a), registry: RegistryId(b), upstream: UpstreamId(c), position });
         let id = RegistryId(a);
         let group = GroupId(b);
@@ -177,7 +177,7 @@ proptest! {
         assert_round_trip(&ContentAccess { size, media_type, kind, created_at, create_revision, upstream_epoch });
         let checked_at = Timestamp(size);
         let upstream_etag = etag.clone();
-        let history = [SeenDigest { digest, first_seen_at: created_at }].into_iter().collect();
+        let history = [SeenDigest { digest, first_seen_at: created_at, last_seen_at: checked_at }].into_iter().collect();
         let row = TagEntry { digest, checked_at, created_at, updated_at, upstream_etag, gone_since, upstream_epoch, history };
         assert_round_trip(&row);
         let tag = EntryRef { upstream: UpstreamId(1), repository: "a".parse().unwrap(), reference: "x".parse().unwrap() };

@@ -240,7 +240,7 @@ pub(super) fn group_rules() -> GroupRules {
     let digest = Digest::sha256(b"");
     let texts = format!(
         "allow a.io/a; deny a.io/b:1 in ci; warn **/c from 2027-01-15 until 2027-02-01 for d, e; \
-         replace a.io/f with a.io/g; pin a.io/h:1 to {digest}; cooldown ** 3d strict; release a.io/j@{digest}"
+         replace a.io/f with a.io/g; pin a.io/h:1 to {digest}; cooldown ** 3d strict"
     );
     GroupRules::new(texts.split(';').map(|text| text.parse().expect("a rule")).collect()).expect("valid rules")
 }
@@ -661,6 +661,8 @@ pub(super) fn source_status() -> impl Strategy<Value = SourceStatus> {
 pub(super) fn report() -> impl Strategy<Value = Report> {
     (any::<bool>(), any::<(u64, u64)>(), vec(source_status(), 0..3)).prop_map(
         |(draining, (downloads, requests), circuits)| Report {
+            configuration: Revision(requests),
+            unsent_since: draining.then_some(Timestamp(downloads)),
             deleted_content: Vec::new(),
             time: Timestamp(requests),
             draining,

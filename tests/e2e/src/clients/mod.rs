@@ -3,6 +3,7 @@
 mod content;
 mod doctor;
 mod documented;
+mod poisoned_image;
 mod protocol;
 mod pulls;
 mod tools;

@@ -100,6 +100,25 @@ async fn a_tag_is_rolled_back_held_and_released() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_poisoned_image_is_recalled_and_traced() {
+    let installation = Installation::start().await;
+    let mut digests = Vec::new();
+    for seed in [30, 31] {
+        digests.push(installation.rebuild_python(seed).await);
+        installation
+            .sandbox
+            .run("roadstead image warm python:3.13; docker pull images.example.com/all/library/python:3.13");
+    }
+    installation.sandbox.set("DIGEST", &digests[1]);
+    let printed = installation.follow("fixing/poisoned-image");
+    assert!(
+        printed.contains(&format!("docker.io/library/python:3.13 went back to {}", digests[0]))
+            && printed.contains("token:admin")
+    );
+    assert_eq!(pulled(&printed), [&digests[0]]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_sign_in_page_offers_the_identity_provider() {
     let settings = page("guides/single-sign-on").block_after("## 2. Configure the server").0;
     let installation = Installation::with_tables(&settings[settings.find("[oidc]").unwrap()..]).await;

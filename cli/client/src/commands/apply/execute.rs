@@ -49,6 +49,9 @@ async fn execute_step(api: &Api, desired: &Desired, step: &Step, numbers: &mut N
         Action::ChangeRules { group, change } => {
             api.call(action, v1::CHANGE_GROUP_RULES.id(group.as_str().into()).fields(change)).await?;
         }
+        Action::ChangeTeams { group, change } => {
+            api.call(action, v1::CHANGE_TEAMS.id(group.as_str().into()).fields(change)).await?;
+        }
         Action::CreateRegistry { index } => {
             let desired = &desired.registries[*index];
             let RegistrySpec { common, access } = &desired.settings;

@@ -1,5 +1,6 @@
 //! Parses the TOML file of `roadstead apply`, which contains only `[[group]]`, `[[registry]]` and `[[upstream]]` tables.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 
@@ -36,6 +37,7 @@ pub(super) struct Group {
     pub(super) path: String,
     #[serde(default, deserialize_with = "without_unknown_keys")]
     pub(super) rules: Option<Vec<Rule>>,
+    pub(super) teams: Option<BTreeMap<String, Vec<String>>>,
 }
 
 /// One `[[registry]]` table. It repeats the fields of [`RegistrySpec`] instead of using `#[serde(flatten)]`, with which
@@ -146,7 +148,7 @@ pub(crate) fn read(path: &Path, variable: &impl Fn(&str) -> Option<OsString>) ->
     let text =
         if path == Path::new("-") { std::io::read_to_string(std::io::stdin()) } else { std::fs::read_to_string(path) };
     let text = text.map_err(|source| InputError::Read { path: path.to_owned(), source })?;
-    parse(&text, variable).map_err(|reason| InputError::Declaration { path: path.to_owned(), reason })
+    parse(&text, variable).map_err(|reason| InputError::Invalid(format!("{}: {reason}", path.display())))
 }
 
 pub(super) fn parse(text: &str, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Desired, String> {
@@ -161,10 +163,10 @@ pub(super) fn parse(text: &str, variable: &impl Fn(&str) -> Option<OsString>) ->
 }
 
 /// Validates the rules, and writes them as the server does.
-fn group(Group { path, rules }: Group) -> Result<Group, String> {
+fn group(Group { path, rules, teams }: Group) -> Result<Group, String> {
     let rules = rules.as_deref().map(Rule::parse_for_group).transpose();
     let rules = rules.map_err(|error| format!("group `{}`: rules {error}", shown(&path)))?;
-    Ok(Group { path, rules: rules.as_ref().map(Rule::of_group) })
+    Ok(Group { path, rules: rules.as_ref().map(Rule::of_group), teams })
 }
 
 fn registry(table: RegistryTable) -> Result<Registry, String> {

@@ -14,6 +14,7 @@ mod steps;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use anyhow::bail;
 use roadstead_cli_common::api::Api;
 use serde_json::json;
 
@@ -21,7 +22,7 @@ use self::execute::execute;
 use self::plan::plan;
 use self::server_state::ServerState;
 use self::steps::{Permission, Plan};
-use crate::error::{ClientError, Result};
+use crate::error::Result;
 use crate::output::CommandOutput;
 
 pub(crate) const LONG_ABOUT: &str = "\
@@ -45,6 +46,7 @@ Prints a line for each difference: + for created, ~ for changed, - for removed. 
   [[group]]
   path = \"default\"
   rules = [{ effect = \"cooldown\", image = \"**\", delay = \"3d\" }]
+  teams.shop = [\"acme/shop-*\", \"token:shop\"]
 
 `roadstead export` prints the current state as such a file. The server never returns passwords, so they cannot be compared: one is
 sent with a new upstream, a new user name or a new url, and with --rotate-passwords.";
@@ -87,7 +89,10 @@ pub async fn run(
     }
     if plan.deletions() > 0 && !permission.yes {
         say(answer(&plan, false, ""));
-        return Err(ClientError::Unconfirmed(plan.deletions()));
+        bail!(
+            "{} objects would be deleted, and nothing was changed; check the lines with -, and confirm with --yes",
+            plan.deletions()
+        );
     }
     execute(api, &desired, &actual, &plan).await?;
     let mut last = rules::doubts(api, &desired.rules, &actual).await + "Done.\n";

@@ -3,6 +3,7 @@
 //! Additions come before removals, because deleting a registry also deletes its unshared upstreams. To move an upstream
 //! to another registry, the plan must therefore add it there first.
 
+use anyhow::{Result, anyhow, bail};
 use roadstead_api::{AuthMethod, FullRegistry, FullRegistryFields, FullUpstream, RegistryFields, pulls_changed_by};
 use roadstead_cli_common::text_forms::shown;
 use roadstead_proto::text::abbreviated;
@@ -16,62 +17,12 @@ use super::steps::{Action, Permission, Plan, Ref, Step, order_address_changes};
 use crate::error::ClientError;
 use crate::find::Named as _;
 
-/// Why the file cannot be applied. Nothing was changed on the server.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PlanError {
-    /// The file declares two registries, or two upstreams, with the same name in one group.
-    #[error("the file declares {0} twice; remove one")]
-    Twice(String),
-    /// Two upstreams on the server have the name that the file uses, so it is unclear which one is meant.
-    #[error(
-        "{object} is ambiguous, because the upstreams {first} and {second} have this name; rename one with \
-         `roadstead upstream update {second} --name NAME`"
-    )]
-    Ambiguous { object: String, first: u64, second: u64 },
-    /// The file names a group that the caller's token may not change.
-    #[error(
-        "the token belongs to group {own} and cannot change group {group}; set `group = \"{own}\"` in each table of the file, \
-         because the default is `default`"
-    )]
-    Foreign { group: String, own: String },
-    /// A registry lists an unknown upstream.
-    #[error(
-        "{registry} lists upstream `{upstream}`, which is neither in the file nor on the server; write \
-             `{{ group = \"GROUP\", name = \"NAME\" }}` for an upstream of another group"
-    )]
-    Unknown { registry: String, upstream: String },
-    /// A new upstream is not listed by any registry of its group. `apply` creates an upstream only as part of a
-    /// registry.
-    #[error("{0} is new, and no registry of its group lists it; add it to the `upstreams` of one")]
-    Unlisted(String),
-    /// A new upstream without credentials has the same URL as an existing upstream without credentials in the same
-    /// group.
-    #[error(
-        "{object} is the same as the existing upstream `{name}`; use that name, or rename it with `roadstead upstream update {id} --name NAME`"
-    )]
-    Duplicate { object: String, name: String, id: u64 },
-    /// Clients without a token could pull from an upstream of another group.
-    #[error(
-        "{registry} allows anonymous pulls and uses {upstream} of another group, so clients without a token could pull all its \
-         images; leave out one of them, or confirm with --open-shared-upstreams"
-    )]
-    OpensSharedUpstream { registry: String, upstream: String },
-    /// A password has to be sent but is not available.
-    #[error("the password of {object} must be sent, because {reason}; {advice}")]
-    NoPassword { object: String, reason: &'static str, advice: String },
-}
-
-impl From<PlanError> for ClientError {
-    fn from(error: PlanError) -> Self {
-        Self::Command(error.into())
-    }
-}
-
-pub fn plan(desired: &Desired, actual: &ServerState, permission: Permission) -> Result<Plan, PlanError> {
+pub fn plan(desired: &Desired, actual: &ServerState, permission: Permission) -> Result<Plan> {
     let planner = Planner { desired, actual, permission };
     planner.check_groups()?;
     planner.check_names()?;
     let mut steps = planner.registries()?;
+    steps.extend(desired.rules.iter().filter_map(|group| rules::teams_step(group, actual)));
     // Rules come after the registries that they name, and before those get new upstreams.
     steps.extend(desired.rules.iter().filter_map(|group| rules::step(group, actual, permission.prune)));
     steps.extend(planner.upstreams()?);
@@ -83,7 +34,10 @@ pub fn plan(desired: &Desired, actual: &ServerState, permission: Permission) -> 
     steps.extend(later);
     for (index, upstream) in desired.upstreams.iter().enumerate() {
         if planner.current_upstream(&upstream.group, &upstream.name)?.is_none() && !created.contains(&index) {
-            return Err(PlanError::Unlisted(actual.object("upstream", &upstream.group, &upstream.name)));
+            bail!(
+                "{} is new, and no registry of its group lists it; add it to the `upstreams` of one",
+                actual.object("upstream", &upstream.group, &upstream.name)
+            );
         }
     }
     if permission.prune {
@@ -101,7 +55,7 @@ struct Planner<'a> {
 impl Planner<'_> {
     /// Checks that the caller's API token may change every group that the file mentions. Without this check, the server
     /// would report a forbidden group as one that does not exist.
-    fn check_groups(&self) -> Result<(), PlanError> {
+    fn check_groups(&self) -> Result<()> {
         let Some(own) = self.actual.confined_to else { return Ok(()) };
         match self
             .desired
@@ -109,12 +63,17 @@ impl Planner<'_> {
             .chain(self.desired.rules.iter().map(|group| &*group.path))
             .find(|name| self.actual.group(name) != Some(own))
         {
-            Some(name) => Err(PlanError::Foreign { group: shown(name), own: shown(&self.actual.path(own)) }),
+            Some(name) => bail!(
+                "the token belongs to group {own} and cannot change group {}; set `group = \"{own}\"` in each \
+                 table of the file, because the default is `default`",
+                shown(name),
+                own = shown(&self.actual.path(own))
+            ),
             None => Ok(()),
         }
     }
 
-    fn check_names(&self) -> Result<(), PlanError> {
+    fn check_names(&self) -> Result<()> {
         let registries =
             self.desired.registries.iter().map(|one| self.actual.object("registry", &one.group, &one.name));
         let upstreams = self.desired.upstreams.iter().map(|one| self.actual.object("upstream", &one.group, &one.name));
@@ -122,19 +81,19 @@ impl Planner<'_> {
         all.extend(self.desired.rules.iter().map(|one| format!("group {}", shown(&self.actual.normalized(&one.path)))));
         all.sort_unstable();
         match all.windows(2).find(|pair| pair[0] == pair[1]) {
-            Some(pair) => Err(PlanError::Twice(pair[0].clone())),
+            Some(pair) => bail!("the file declares {} twice; remove one", pair[0]),
             None => Ok(()),
         }
     }
 
-    fn current_upstream(&self, group: &str, name: &str) -> Result<Option<&FullUpstream>, PlanError> {
+    fn current_upstream(&self, group: &str, name: &str) -> Result<Option<&FullUpstream>> {
         let Some(number) = self.actual.group(group) else { return Ok(None) };
         let mut found = self.actual.upstreams.iter().filter(|one| one.group() == number && one.name() == name);
         let first = found.next();
         match (first, found.next()) {
             (Some(first), Some(second)) => {
                 let object = self.actual.object("upstream", group, name);
-                Err(PlanError::Ambiguous { object, first: first.id(), second: second.id() })
+                bail!(ClientError::Ambiguous { object, first: first.id(), second: second.id() })
             }
             _ => Ok(first),
         }
@@ -146,7 +105,7 @@ impl Planner<'_> {
     }
 
     /// Creates missing registries and updates existing ones.
-    fn registries(&self) -> Result<Vec<Step>, PlanError> {
+    fn registries(&self) -> Result<Vec<Step>> {
         let mut steps = Vec::new();
         for (index, desired) in self.desired.registries.iter().enumerate() {
             let object = self.actual.object("registry", &desired.group, &desired.name);
@@ -205,7 +164,7 @@ impl Planner<'_> {
     /// Guards against exposing another group's upstream through a registry that allows anonymous pulls. Such an
     /// exposure is an error, unless `--open-shared-upstreams` is set. With that flag, returns a warning line for the
     /// printed plan. Returns `None` if nothing is exposed.
-    fn opened(&self, registry: &file::Registry, upstream: Ref) -> Result<Option<String>, PlanError> {
+    fn opened(&self, registry: &file::Registry, upstream: Ref) -> Result<Option<String>> {
         let current = self.actual.current_registry(&registry.group, &registry.name);
         let is_open =
             registry.settings.access.anonymous_pull.or(current.map(|current| current.anonymous_pull)) == Some(true);
@@ -214,12 +173,15 @@ impl Planner<'_> {
             return Ok(Some(format!("clients without a token can pull from {upstream}, with its password")));
         }
         let registry = self.actual.object("registry", &registry.group, &registry.name);
-        Err(PlanError::OpensSharedUpstream { registry, upstream })
+        bail!(
+            "{registry} allows anonymous pulls and uses {upstream} of another group, so clients without a token \
+             could pull all its images; leave out one of them, or confirm with --open-shared-upstreams"
+        )
     }
 
     /// Plans the updates of existing upstreams. The creation of a new upstream is planned in `Self::order` instead,
     /// together with the registry that lists it.
-    fn upstreams(&self) -> Result<Vec<Step>, PlanError> {
+    fn upstreams(&self) -> Result<Vec<Step>> {
         let mut steps = Vec::new();
         for (index, desired) in self.desired.upstreams.iter().enumerate() {
             let Some(current) = self.current_upstream(&desired.group, &desired.name)? else { continue };
@@ -243,7 +205,7 @@ impl Planner<'_> {
         desired: &file::Upstream,
         object: &str,
         difference: &mut ObjectDiff,
-    ) -> Result<bool, PlanError> {
+    ) -> Result<bool> {
         let stored = current.common.username.as_ref();
         let moved = current.common.url != desired.url;
         let has_new_host = token_host(desired).is_some_and(|host| current.token_host.as_deref() != Some(host));
@@ -288,7 +250,7 @@ impl Planner<'_> {
     /// A new upstream is created by the steps for a registry of its own group. If this registry lists a new upstream of
     /// another group, that upstream may therefore not exist yet. The step that adds it is then appended to `later`
     /// instead of being returned. This registry's removals and moves go to `later` too.
-    fn order(&self, index: usize, created: &mut Vec<usize>, later: &mut Vec<Step>) -> Result<Vec<Step>, PlanError> {
+    fn order(&self, index: usize, created: &mut Vec<usize>, later: &mut Vec<Step>) -> Result<Vec<Step>> {
         let registry = &self.desired.registries[index];
         let Some(names) = &registry.upstreams else { return Ok(Vec::new()) };
         let object = self.actual.object("registry", &registry.group, &registry.name);
@@ -300,7 +262,13 @@ impl Planner<'_> {
                 Some(current) => Some(Ref::Known(current.id())),
                 None => self.new_upstream(group, name).map(Ref::New),
             };
-            let unknown = || PlanError::Unknown { registry: object.clone(), upstream: shown(name) };
+            let unknown = || {
+                anyhow!(
+                    "{object} lists upstream `{}`, which is neither in the file nor on the server; write `{{ \
+                     group = \"GROUP\", name = \"NAME\" }}` for an upstream of another group",
+                    shown(name)
+                )
+            };
             desired.push((upstream.ok_or_else(unknown)?, name.as_str()));
         }
 
@@ -362,7 +330,7 @@ impl Planner<'_> {
         pulls_changed_by(&new?, registry?, &self.actual.upstreams)
     }
 
-    fn link(&self, registry: &file::Registry, target: Ref, upstream: Ref, line: String) -> Result<Step, PlanError> {
+    fn link(&self, registry: &file::Registry, target: Ref, upstream: Ref, line: String) -> Result<Step> {
         let object = self.actual.object("registry", &registry.group, &registry.name);
         let opened = self.opened(registry, upstream)?;
         let open_shared_upstreams = opened.is_some();
@@ -382,7 +350,7 @@ impl Planner<'_> {
         })
     }
 
-    fn create(&self, index: usize, registry: Ref, linked: String) -> Result<Step, PlanError> {
+    fn create(&self, index: usize, registry: Ref, linked: String) -> Result<Step> {
         let desired = &self.desired.upstreams[index];
         let object = self.actual.object("upstream", &desired.group, &desired.name);
         let account = match desired.username.as_ref().filter(|username| !username.is_empty()) {
@@ -391,7 +359,12 @@ impl Planner<'_> {
                 format!(", username {}, with its password{}", abbreviated(username), sent_password(desired))
             }
             None if let Some(other) = self.undeclared_duplicate(desired) => {
-                return Err(PlanError::Duplicate { object, name: shown(other.name()), id: other.id() });
+                bail!(
+                    "{object} is the same as the existing upstream `{}`; use that name, or rename it with \
+                     `roadstead upstream update {} --name NAME`",
+                    shown(other.name()),
+                    other.id()
+                );
             }
             None => String::new(),
         };
@@ -411,13 +384,13 @@ fn token_host(desired: &file::Upstream) -> Option<&str> {
     desired.settings.token_host.as_deref().filter(|host| !host.is_empty())
 }
 
-fn require_password(desired: &file::Upstream, object: &str, reason: &'static str) -> Result<(), PlanError> {
+fn require_password(desired: &file::Upstream, object: &str, reason: &'static str) -> Result<()> {
     let advice = match &desired.password {
         Password::Known(_) => return Ok(()),
         Password::Unnamed => "set `password_file` or `password_env`".to_owned(),
         Password::Missing(error) => error.clone(),
     };
-    Err(PlanError::NoPassword { object: object.to_owned(), reason, advice })
+    bail!("the password of {object} must be sent, because {reason}; {advice}")
 }
 
 #[cfg(test)]

@@ -447,3 +447,15 @@ fn another_name_for_an_existing_upstream_is_refused_before_any_change() {
         "[[upstream]]\nname = 'new'\nurl = 'https://hub.example'\n[[registry]]\nname = 'ci'\nupstreams = ['new']";
     assert!(refused(text, &actual()).contains("the same as the existing upstream `hub`"));
 }
+
+#[test]
+fn the_teams_of_a_group_become_those_of_the_file() {
+    let mut actual = actual();
+    let teams = [("old", "a"), ("same", "b")].map(|(name, member)| (name.to_owned(), vec![member.to_owned()]));
+    actual.teams.insert(1, roadstead_api::Teams { teams: teams.into() });
+    let file = desired("[[group]]\npath = 'default'\nteams = { same = ['b'], new = ['c'] }");
+    let plan = plan(&file, &actual, Permission::default()).unwrap();
+    let Action::ChangeTeams { change, .. } = &plan.0[0].action else { panic!("{plan}") };
+    assert_eq!(serde_json::json!(change.teams), serde_json::json!({ "new": ["c"], "old": [], "same": ["b"] }));
+    assert_eq!(plan.lines().count(), 2, "{plan}");
+}

@@ -2,13 +2,14 @@
 
 use std::fmt::Write as _;
 
+use anyhow::{Result, bail};
 use roadstead_api::spec::upstream_settings;
 use roadstead_api::{FullRegistry, FullUpstream, Rule};
 use roadstead_cli_common::upstream_table::written_value;
 use serde_json::{Value, json};
 
-use super::plan::PlanError;
 use super::server_state::ServerState;
+use crate::error::ClientError;
 use crate::find::Named as _;
 
 const HEAD: &str = "\
@@ -18,7 +19,7 @@ const HEAD: &str = "\
 
 /// Renders the objects of all groups, or of one group. Fails if two upstreams of a group have the same name, because
 /// `apply` identifies objects by name.
-pub(crate) fn file(actual: &ServerState, group: Option<u64>) -> Result<String, PlanError> {
+pub(crate) fn file(actual: &ServerState, group: Option<u64>) -> Result<String> {
     let mut text = HEAD.to_owned();
     // The server also lists upstreams that other groups share with the caller's group. These are not exported.
     let of_group = |other: u64| group.or(actual.confined_to).is_none_or(|group| group == other);
@@ -26,7 +27,7 @@ pub(crate) fn file(actual: &ServerState, group: Option<u64>) -> Result<String, P
         let has_same_name = |other: &&FullUpstream| other.group() == one.group() && other.name() == one.name();
         if let Some(first) = actual.upstreams[..at].iter().find(has_same_name) {
             let object = actual.object("upstream", &one.group().to_string(), one.name());
-            return Err(PlanError::Ambiguous { object, first: first.id(), second: one.id() });
+            bail!(ClientError::Ambiguous { object, first: first.id(), second: one.id() });
         }
         upstream(&mut text, one, &actual.path(one.group()));
     }
@@ -42,6 +43,9 @@ pub(crate) fn file(actual: &ServerState, group: Option<u64>) -> Result<String, P
     }
     for (id, own) in actual.rules.iter().filter(|(id, _)| of_group(**id)) {
         let _ = writeln!(text, "\n[[group]]\npath = {}\nrules = {}", quoted(&actual.path(*id)), rules(own));
+        for (name, members) in actual.teams.get(id).iter().flat_map(|all| &all.teams) {
+            let _ = writeln!(text, "teams.{} = {}", quoted(name), inline(&members.clone().into()));
+        }
     }
     Ok(text)
 }

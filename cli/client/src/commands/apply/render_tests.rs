@@ -23,6 +23,7 @@ fn any_actual() -> impl Strategy<Value = ServerState> {
     (prop::collection::vec(upstream, 0..5), prop::collection::vec((text, text, any::<bool>()), 0..4))
         .prop_map(|(upstreams, registries)| ServerState {
             confined_to: None,
+            teams: Default::default(),
             groups: vec![group(1, "default"), group(2, "a/b")],
             rules: [(1, group_rules()), (2, Vec::new())].into(),
             upstreams: (1..)
@@ -123,6 +124,7 @@ fn an_export_is_readable() {
     };
     let actual = ServerState {
         confined_to: None,
+        teams: Default::default(),
         groups: vec![group(1, "default")],
         rules: [(1, Vec::new())].into(),
         upstreams: vec![upstream],

@@ -1,6 +1,6 @@
-//! Plans the change of a group's rules. Pins and releases that were made by hand stay, unless `--prune` is set.
+//! Plans the change of a group's rules and teams. Pins that were made by hand stay, unless `--prune` is set.
 
-use roadstead_api::{Rule, RuleChange, RuleTrialQuery, RulesSpec, v1};
+use roadstead_api::{Rule, RuleChange, RuleTrialQuery, RulesSpec, Teams, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::text_forms::shown;
 
@@ -19,6 +19,21 @@ pub(super) fn step(group: &Group, actual: &ServerState, prune: bool) -> Option<S
     difference.rules(&managed, declared);
     let change = RuleChange { declared: RulesSpec { rules: Some(declared.clone()) }, add: Vec::new(), remove };
     difference.step(Action::ChangeRules { group: group.path.clone(), change })
+}
+
+/// Makes the group's teams those of the file, if that has the key `teams`.
+pub(super) fn teams_step(group: &Group, actual: &ServerState) -> Option<Step> {
+    let mut teams = group.teams.clone()?;
+    let current = actual.group(&group.path).and_then(|id| actual.teams.get(&id)).cloned().unwrap_or_default().teams;
+    for name in current.keys() {
+        teams.entry(name.clone()).or_default();
+    }
+    let mut difference = ObjectDiff::new(format!("group {}", shown(&actual.normalized(&group.path))));
+    for (name, members) in &teams {
+        let before = current.get(name).map(|members| members.join(" ")).unwrap_or_default();
+        difference.field(&format!("team {}", shown(name)), &before, Some(&members.join(" ")));
+    }
+    difference.step(Action::ChangeTeams { group: group.path.clone(), change: Teams { teams } })
 }
 
 /// Warns of signs of a mistake in the rules that are new. Their upstreams and registries must exist already.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use roadstead_api::{FullRegistry, FullUpstream, Group, GroupName, Role, Rule, v1};
+use roadstead_api::{FullRegistry, FullUpstream, Group, GroupName, Role, Rule, Teams, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::shown;
 
@@ -17,6 +17,7 @@ pub(crate) struct ServerState {
     pub(crate) groups: Vec<Group>,
     /// The rules and pins of each group that the token may change, by its ID.
     pub(super) rules: BTreeMap<u64, Vec<Rule>>,
+    pub(super) teams: BTreeMap<u64, Teams>,
     pub(super) registries: Vec<FullRegistry>,
     pub(super) upstreams: Vec<FullUpstream>,
 }
@@ -28,16 +29,21 @@ impl ServerState {
         let upstreams = api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await?;
         let caller = api.call("find the token's group", v1::WHOAMI).await?;
         let confined_to = (caller.role != Role::Admin).then_some(caller.group_id);
-        let mut rules = BTreeMap::new();
+        let (mut rules, mut teams) = (BTreeMap::new(), BTreeMap::new());
         for group in groups.iter().filter(|group| confined_to.is_none_or(|own| own == group.id)) {
             rules.insert(
                 group.id,
                 api.call("list rules", v1::LIST_GROUP_RULES.id(GroupName::Id(group.id))).await?.into_value(),
             );
+            teams.insert(
+                group.id,
+                api.call("list teams", v1::LIST_TEAMS.id(GroupName::Id(group.id))).await?.into_value(),
+            );
         }
         Ok(Self {
             confined_to,
             rules,
+            teams,
             groups: groups.into_value(),
             registries: registries.into_value(),
             upstreams: upstreams.into_value(),

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::fmt;
 
-use roadstead_api::{FullRegistryFields, FullUpstream, RegistryFields, RuleChange, UpstreamSpec};
+use roadstead_api::{FullRegistryFields, FullUpstream, RegistryFields, RuleChange, Teams, UpstreamSpec};
 
 // The kinds of change that `apply` makes only if the user sets a flag. Not a doc comment: clap would print it.
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
@@ -46,6 +46,10 @@ pub(super) enum Action {
     ChangeRules {
         group: String,
         change: RuleChange,
+    },
+    ChangeTeams {
+        group: String,
+        change: Teams,
     },
     /// Creates a registry. `index` is its position among the `[[registry]]` tables of the file.
     CreateRegistry {

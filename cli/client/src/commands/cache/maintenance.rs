@@ -1,6 +1,7 @@
 //! `roadstead cache gc` deletes stored objects that nothing refers to. `roadstead cache scrub` reads all stored objects
 //! to find damaged ones.
 
+use anyhow::{bail, ensure};
 use roadstead_api::{Garbage, GarbageFields, Scrub, v1};
 use roadstead_cli_common::api::Api;
 use serde_json::json;
@@ -44,8 +45,8 @@ pub(crate) async fn collect_garbage(api: &Api, is_dry_run: bool) -> Result {
 /// has stopped.
 fn finished(work: &'static str, is_complete: bool, error: Option<&str>) -> Result<()> {
     match error {
-        Some(error) => Err(ClientError::Interrupted(work, cell(error))),
-        None if !is_complete => Err(ClientError::Interrupted(work, "the server has stopped".to_owned())),
+        Some(error) => bail!(ClientError::Interrupted(work, cell(error))),
+        None if !is_complete => bail!(ClientError::Interrupted(work, "the server has stopped".to_owned())),
         None => Ok(()),
     }
 }
@@ -76,5 +77,11 @@ pub(crate) async fn scrub(api: &Api, say: impl Fn(CommandOutput)) -> Result<()> 
         "Verified {objects} objects ({bytes}): {found} were damaged, {repaired} of them are repaired.\n"
     ));
     say(CommandOutput::new(text, json!({ "result": last, "damaged": damaged })));
-    if found == repaired { Ok(()) } else { Err(ClientError::NotRepaired(found - repaired)) }
+    ensure!(
+        found == repaired,
+        "{} damaged objects could not be fetched again: their upstream does not answer, or has no requests to \
+         spare; the next pull fetches them",
+        found - repaired
+    );
+    Ok(())
 }

@@ -1,6 +1,7 @@
 //! The checks of `roadstead doctor` that concern public registry hosts such as `docker.io`. They report a host that no
 //! upstream mirrors, although clients request its images or an upstream's image patterns refer to it.
 
+use anyhow::bail;
 use roadstead_api::{
     AuditQuery, FullRegistry, FullUpstream, GroupName, RecordBody, Time, UNKNOWN_NAMESPACE, WITHOUT_PATH, v1,
 };
@@ -115,7 +116,7 @@ pub(super) fn pulled(name: &str, address: &Address, upstreams: &[UpstreamSetting
         image.with_prefix(|prefix| (prefix == address.path).then_some(RegistryId(address.registry))).unwrap_or(image);
     let other_host = image.namespace.as_ref().filter(|host| !host.is_docker_hub());
     if let Some(host) = other_host.filter(|host| !upstreams.iter().any(|upstream| upstream.serves(host))) {
-        return Err(ClientError::UnknownHost(host.clone(), address.registry));
+        bail!(roadstead_api::unknown_host(host, address.registry));
     }
     // A host with a port is left out, because a repository path cannot contain a colon.
     let host =

@@ -7,6 +7,7 @@ use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
+use anyhow::ensure;
 use roadstead_api::{Backups, Expiry, FullRegistry, FullUpstream, Role, v1};
 use roadstead_cli_common::api::{Api, Readiness};
 use roadstead_cli_common::dependency_confusion::{self, OrderedUpstream};
@@ -19,7 +20,7 @@ use roadstead_proto::time::Timestamp;
 use serde_json::json;
 
 use self::Outcome::{Failed, Info, Passed};
-use crate::error::{ClientError, Result};
+use crate::error::Result;
 use crate::find::{Named as _, registry};
 use crate::names::{self, Names};
 use crate::output::{CommandOutput, cell, time};
@@ -161,7 +162,8 @@ pub async fn run(
     let failed = checks.iter().filter(|check| check.outcome == Failed).count();
     // Lines are wrapped only on a terminal. In a pipe, each check stays on one line for grep.
     say(answer(&checks, if io::stdout().is_terminal() { LINE_WIDTH } else { usize::MAX }));
-    if failed == 0 { Ok(()) } else { Err(ClientError::FailedChecks(failed)) }
+    ensure!(failed == 0, "failed checks: {failed}");
+    Ok(())
 }
 
 /// Turns the response to `/readyz` into checks: whether the server is ready, which of its dependencies are unavailable,
@@ -199,7 +201,7 @@ async fn server(api: &Api, name: Option<&str>, checks: &mut Vec<Check>) -> Resul
     let names = async { Names::of_groups(api).await?.with_registries(api).await }.await.unwrap_or_default();
     checks.extend(expiries(api, &names).await);
 
-    let found = registry(api, name).await.map_err(|error| Check::failed("registry", &error))?.into_value();
+    let found = registry(api, name).await.map_err(|error| Check::failed("registry", &*error))?.into_value();
     let upstreams = found.registry_upstreams.len() as u64;
     let open = if found.needs_token { "pulls need a token" } else { "pulls need no token" };
     let says = format!("registry `{}` has {}; {open}", names.registry(found.id()), counted(upstreams, "upstream"));

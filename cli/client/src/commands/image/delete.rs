@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use anyhow::bail;
 use roadstead_api::entry_id::{entry_id, entry_of_id};
 use roadstead_api::{CacheEntry, CacheEntryQuery, ExplanationQuery, FullUpstream, v1, v4};
 use roadstead_cli_common::api::{Api, ApiError};
@@ -56,8 +57,14 @@ pub(crate) async fn delete(
     if !note.is_empty() {
         progress(format_args!("{}", note.trim()));
     }
-    let not_cached = if note.is_empty() { ClientError::NotCached } else { ClientError::NotCachedInGroup };
-    if missing.is_empty() { Ok(()) } else { Err(not_cached(missing.join(", "))) }
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let missing = missing.join(", ");
+    if note.is_empty() {
+        bail!("not cached: {missing}; `roadstead image list` shows what is");
+    }
+    bail!("not cached at the upstreams of the token's group: {missing}")
 }
 
 /// Deletes an image or a single cache entry. `name` is an image name or the ID of an entry.

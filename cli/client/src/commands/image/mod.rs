@@ -1,10 +1,12 @@
-//! `roadstead image`: the subcommands that list, explain, pre-download and delete cached images.
+//! `roadstead image`: the subcommands that list, explain, pre-download, recall and delete cached images.
 
 mod delete;
 mod explain;
 mod list;
 mod names_in_files;
+mod recall;
 mod warm;
+mod who;
 
 use roadstead_cli_common::api::Api;
 
@@ -31,6 +33,10 @@ pub enum Command {
     },
     #[command(about = "Download images before a client pulls them", long_about = warm::LONG_ABOUT)]
     Warm(warm::Flags),
+    /// Show which teams and clients have got a digest or an image
+    Who(who::Flags),
+    #[command(about = "Stop serving digests, and show who has got them", long_about = recall::LONG_ABOUT)]
+    Recall(recall::Flags),
     /// Delete images from the cache, with the layers that no other image has
     Delete {
         /// Images as for `docker pull`, such as alpine:3.20, or alpine for all tags; or IDs of entries, as `cache list --output json` shows them
@@ -46,6 +52,8 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
     match command {
         Command::List(flags) => list::list(api, flags).await.map(say),
         Command::Explain { image, registry, team } => explain::run(api, image.join(" "), registry, team).await.map(say),
+        Command::Who(flags) => who::run(api, flags).await.map(say),
+        Command::Recall(flags) => recall::run(api, flags, say).await,
         Command::Warm(flags) => warm::run(api, flags, say).await,
         Command::Delete { images, registry } => delete::delete(api, without_pull_command(&images), registry, say).await,
     }

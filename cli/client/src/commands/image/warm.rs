@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use anyhow::ensure;
 use roadstead_api::{ScheduledWarmUp, WARM_UP_IMAGES_MAX, WarmUpFields, WarmUpRun, WarmUpSpec, WarmedImage, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::exit::progress;
@@ -10,7 +11,7 @@ use roadstead_cli_common::text_forms::DurationText;
 use serde_json::json;
 
 use super::names_in_files::ImageList;
-use crate::error::{ClientError, Result};
+use crate::error::Result;
 use crate::find::ImageNames;
 use crate::output::{Column, CommandOutput, ProgressLine, cell, optional, rows, size, time};
 
@@ -78,7 +79,8 @@ pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result
         }
         say(CommandOutput::new(table, json!(results)));
     }
-    if failed == 0 { Ok(()) } else { Err(ClientError::NotWarm { failed, number }) }
+    ensure!(failed == 0, "{failed} of {number} images could not be downloaded");
+    Ok(())
 }
 
 /// Parses the interval of `--every`. The server stores whole hours, and checks the allowed range itself.

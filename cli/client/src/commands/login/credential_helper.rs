@@ -100,7 +100,6 @@ pub fn run(action: Action, variable: impl Fn(&str) -> Option<OsString>) -> ExitC
     if print(text).is_ok() && answer.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-#[allow(clippy::needless_pass_by_value, reason = "it is passed to `unwrap_or_else`")]
 fn without_credentials<T: Default>(error: HelperError) -> T {
     progress(format_args!("{PROGRAM}: continuing without credentials for Roadstead: {}", sentence(&error)));
     T::default()

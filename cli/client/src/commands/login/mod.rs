@@ -9,6 +9,7 @@ use std::io::{self, IsTerminal as _};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context as _, ensure};
 use roadstead_api::v1;
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::connection::{
@@ -23,7 +24,7 @@ use serde_json::{Map, Value, json};
 use url::Url;
 
 use self::credential_helper::PROGRAM;
-use crate::error::{ClientError, Result};
+use crate::error::Result;
 use crate::output::{CommandOutput, cell};
 
 pub(crate) const LONG_ABOUT: &str = "\
@@ -36,24 +37,7 @@ too.
 
 A token file is read each time, so its token may be renewed, as that of a Kubernetes service account is.";
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum LoginError {
-    #[error("cannot store the login")]
-    Save(#[source] io::Error),
-    #[error("cannot change docker's configuration, {}", path.display())]
-    Docker { path: PathBuf, source: io::Error },
-    #[error(
-        "docker needs the program {PROGRAM} in a directory of PATH; create it with `sudo ln -s {} /usr/local/bin/{PROGRAM}`, \
-         then run the command again", shell_word(program.display())
-    )]
-    NoHelper { program: PathBuf },
-}
-
-impl From<LoginError> for ClientError {
-    fn from(error: LoginError) -> Self {
-        Self::Command(error.into())
-    }
-}
+const SAVE_FAILED: &str = "cannot store the login";
 
 /// The files of the current user that `login` and `logout` change.
 #[derive(Debug)]
@@ -77,7 +61,7 @@ impl UserFiles {
     }
 
     /// Sets the credential helper for this host in docker's `config.json`. `None` removes it.
-    fn set_helper(&self, helper: Option<&str>) -> Result<(), LoginError> {
+    fn set_helper(&self, helper: Option<&str>) -> Result<()> {
         // `config.json` may be a symbolic link, even to a file that does not exist yet. The target is replaced, not the
         // link.
         let target = std::fs::read_link(&self.docker).map(|link| self.docker.with_file_name(link));
@@ -96,19 +80,25 @@ impl UserFiles {
             create_private(path.parent().unwrap_or(Path::new(".")))?;
             private_file::replace(&path, &Secret::new(format!("{after:#}")))
         };
-        change().map_err(|source| LoginError::Docker { path: path.clone(), source })
+        change().with_context(|| format!("cannot change docker's configuration, {}", path.display()))
     }
 
     /// Looks for `docker-credential-roadstead` in `PATH`. If it is missing, creates it as a symbolic link beside this
     /// executable. Fails if that directory is not in `PATH`.
-    fn install_helper(&self) -> Result<(), LoginError> {
+    fn install_helper(&self) -> Result<()> {
         if self.search.iter().any(|directory| directory.join(PROGRAM).is_file()) {
             return Ok(());
         }
         let program = std::env::current_exe().unwrap_or_else(|_| PathBuf::from("roadstead"));
         let link = program.with_file_name(PROGRAM);
         let is_found = link.parent().is_some_and(|directory| self.search.iter().any(|other| other == directory));
-        if is_found && symlink(&program, &link).is_ok() { Ok(()) } else { Err(LoginError::NoHelper { program }) }
+        ensure!(
+            is_found && symlink(&program, &link).is_ok(),
+            "docker needs the program {PROGRAM} in a directory of PATH; create it with `sudo ln -s {} \
+             /usr/local/bin/{PROGRAM}`, then run the command again",
+            shell_word(program.display())
+        );
+        Ok(())
     }
 }
 
@@ -154,7 +144,7 @@ pub async fn run(access: &ServerAccess, variable: &impl Fn(&str) -> Option<OsStr
     let caller = api.call("sign in", v1::WHOAMI).await?;
     files.install_helper()?;
     files.set_helper(Some(credential_helper::NAME))?;
-    files.logins.save(&files.host, &login).map_err(LoginError::Save)?;
+    files.logins.save(&files.host, &login).context(SAVE_FAILED)?;
     let text = format!(
         "Signed in to {} as `{}` ({}). docker, podman, buildah and skopeo can pull from it now.\n",
         files.host,
@@ -179,7 +169,7 @@ fn read_input(host: &str) -> io::Result<String> {
 pub(crate) fn logout(access: &ServerAccess, variable: &impl Fn(&str) -> Option<OsString>) -> Result {
     let files = UserFiles::of(&server_url(access.url.as_deref(), variable)?, variable)?;
     files.set_helper(None)?;
-    let was_signed_in = files.logins.remove(&files.host).map_err(LoginError::Save)?;
+    let was_signed_in = files.logins.remove(&files.host).context(SAVE_FAILED)?;
     let text = if was_signed_in { "Removed the login of" } else { "There was no login of" };
     Ok(CommandOutput::new(format!("{text} {}.\n", files.host), json!({"was_signed_in": was_signed_in})))
 }

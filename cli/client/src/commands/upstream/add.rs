@@ -1,6 +1,7 @@
 //! `roadstead upstream add`: fills in the settings of well-known registries, and reuses an identical upstream if the
 //! group already has one.
 
+use anyhow::{Context as _, bail};
 use roadstead_api::{
     ConnectionTest, DUPLICATE_UPSTREAM, FullUpstream, KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec, pulls_changed_by,
     v1, v4,
@@ -42,7 +43,11 @@ pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, InputEr
         }
         (None, None) if Namespace::host(&name).is_ok() => format!("https://{name}"),
         (None, _) => {
-            return Err(InputError::NoUpstreamUrl(name, known.map_or("https://registry.example", |known| known.url)));
+            return Err(InputError::Invalid(format!(
+                "`{name}` needs a URL after it, such as {}; `roadstead upstream add --help` lists the \
+                 registries that need none",
+                known.map_or("https://registry.example", |known| known.url)
+            )));
         }
     });
     // If the upstream is a cloud provider's registry, the server can sign in with its own cloud identity instead of a
@@ -80,7 +85,7 @@ pub(super) async fn run(
     let unconfirmed =
         new.as_ref().filter(|new| !yes && new.owns.patterns().is_empty() && fields.duplicate_in(&all, group).is_none());
     if let Some(change) = unconfirmed.and_then(|new| pulls_changed_by(new, &registry, &all)) {
-        return Err(ClientError::ChangesPulls(cell(change)));
+        bail!(ClientError::ChangesPulls(cell(change)));
     }
     let by_host = new.filter(|new| new.needs_host()).map(|new| {
         let host = new.namespaces().next().map(|host| host.without_port().to_owned()).unwrap_or_default();
@@ -95,7 +100,9 @@ pub(super) async fn run(
     };
     let existing = if let Some(known) = KNOWN_REGISTRIES.iter().find(lacks_account) {
         let mut of_group = all.iter().filter(|one| one.common.group_id == group);
-        of_group.find(|one| one.common.url == known.url).ok_or(ClientError::NeedsAccount(known.url))?
+        of_group.find(|one| one.common.url == known.url).with_context(|| {
+            format!("{} answers only with an account; add --username and --password-file", known.url)
+        })?
     } else {
         match api.call("create the upstream", v1::CREATE_UPSTREAM.id(registry.id()).fields(fields)).await {
             Err(error) if error.to_string().contains(DUPLICATE_UPSTREAM) => {
@@ -118,7 +125,12 @@ pub(super) async fn run(
     let name = cell(existing.name());
     let differences = fields.differences(existing);
     if !differences.is_empty() {
-        return Err(ClientError::DuplicateUpstream(name, differences.join(", ")));
+        bail!(
+            "the group has this upstream as `{name}`, with other settings ({}); change them with `roadstead \
+             upstream update`, or use it as it is with `roadstead upstream link {}`",
+            differences.join(", "),
+            shell_word(&name)
+        );
     }
     if registry.link_to(existing.id()).is_none() {
         lookup_order::add(api, &id, Some(&registry.id().to_string()), false, yes).await?;
@@ -141,7 +153,10 @@ async fn test_password(api: &Api, upstream: &FullUpstream, no_test: bool) -> Res
     let test = api.call("test the upstream, which was added", v4::TEST_UPSTREAM.id(id).unfiltered()).await?;
     let Some(reason) = failure(&test) else { return Ok("\nThe connection test succeeded.\n".to_owned()) };
     api.call("delete the new upstream, whose test failed", v4::DELETE_UPSTREAM.id(id)).await?;
-    Err(ClientError::NotAdded(reason))
+    bail!(
+        "the upstream was not added, because its connection test failed: {reason}; correct that, or add it \
+         anyway with --no-test"
+    )
 }
 
 /// Returns the reason why the connection test of an upstream failed, worded for the user. `None` if the test passed.

@@ -1,5 +1,6 @@
 //! Adds, removes and moves upstreams in a registry's lookup order: the order in which a pull tries them.
 
+use anyhow::bail;
 use roadstead_api::{
     FullRegistry, FullUpstream, Link, LinkFields, LinkPosition, SharedLinkFields, UpstreamOfRegistry, pulls_changed_by,
     v1, v4,
@@ -8,7 +9,7 @@ use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::text::{abbreviated, shell_word};
 use serde_json::{Value, json};
 
-use crate::error::{ClientError, FindError, Result};
+use crate::error::{ClientError, Result};
 use crate::find::{Identified, Named as _, find, identify};
 use crate::names::{self, NamedColumn, Names};
 use crate::output::{CommandOutput, cell, optional, rows};
@@ -27,7 +28,7 @@ pub(super) async fn add(
     let all = names::all::<FullUpstream>(api).await?;
     let new = all.iter().find(|one| one.id() == upstream.id && before.link_to(upstream.id).is_none() && !yes);
     if let Some(change) = new.and_then(|new| pulls_changed_by(&new.naming()?, &before, &all)) {
-        return Err(ClientError::ChangesPulls(cell(change)));
+        bail!(ClientError::ChangesPulls(cell(change)));
     }
     let action = format!("add upstream {upstream} to registry {registry}");
     let common = LinkFields { registry_id: registry.id, upstream_id: upstream.id };
@@ -85,8 +86,8 @@ fn positioned(upstream: &Identified, registry: &Identified, link: Received<Link>
 
 /// Returns the ID of the API object that attaches the upstream to the registry. Requests to move or detach the upstream
 /// need this ID.
-fn link(upstream: &Identified, registry: &FullRegistry) -> Result<u64, FindError> {
-    let absent = || FindError::Absent {
+fn link(upstream: &Identified, registry: &FullRegistry) -> Result<u64> {
+    let absent = || ClientError::Absent {
         kind: FullUpstream::KIND,
         name: upstream.name.clone(),
         advice: " in that registry; see `roadstead registry show`".to_owned(),

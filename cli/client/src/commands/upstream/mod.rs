@@ -8,6 +8,7 @@ mod rules;
 
 use std::ffi::OsString;
 
+use anyhow::bail;
 use roadstead_api::{
     ConnectionTestFields, FullRegistry, FullUpstream, GroupName, GroupQuery, RuleList, UpstreamSpec, v1, v4,
 };
@@ -17,7 +18,7 @@ use serde_json::json;
 use self::columns::{COLUMNS, LIST_COLUMNS};
 use self::flags::{PasswordArguments, Settings, connection, connection_update};
 pub(super) use self::lookup_order::in_lookup_order;
-use crate::error::{ClientError, InputError, Result};
+use crate::error::{InputError, Result};
 use crate::find::{Named as _, find, identify, number};
 use crate::names::Names;
 use crate::output::{CommandOutput, cell, rows, table};
@@ -168,7 +169,10 @@ pub fn check_url_flag(
         && access.token_file.is_none()
         && server_url(access.url.as_deref(), variable)? != server_url(None, variable)?
     {
-        return Err(InputError::UrlOfUpstream(remedy).into());
+        bail!(InputError::Invalid(format!(
+            "--url is the address of Roadstead, and differs from ROADSTEAD_URL; give the URL of an upstream \
+             {remedy}, or change ROADSTEAD_URL"
+        )));
     }
     Ok(())
 }
@@ -231,14 +235,16 @@ pub async fn run(
         Command::Update { upstream, name, upstream_url, sign_in, settings } => {
             let mut fields = settings.fields(name, connection_update(upstream_url, sign_in, variable)?)?;
             if fields == UpstreamSpec::default() {
-                return Err(InputError::NoChange("upstream update").into());
+                bail!(InputError::NoChange("upstream update"));
             }
             let upstream = own_upstream(api, &upstream).await?;
             let credentials = &mut fields.common.connection;
             if credentials.password.is_some() && credentials.username.is_none() {
                 let stored: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
-                credentials.username =
-                    Some(stored.common.username.clone().ok_or_else(|| ClientError::NoUsername(upstream.to_string()))?);
+                let Some(username) = &stored.common.username else {
+                    bail!("upstream {upstream} has no user name, which the password needs; set it with --username");
+                };
+                credentials.username = Some(username.clone());
             }
             let request = v1::UPDATE_UPSTREAM.id(upstream.id).fields(&fields);
             let changed = api.call(format!("change upstream {upstream}"), request).await?;
@@ -273,9 +279,12 @@ pub async fn run(
             return match error {
                 None => Ok(()),
                 Some(error) if error.starts_with(roadstead_api::LAYERS_BLOCKED) => {
-                    Err(ClientError::LayersBlocked(error))
+                    bail!("the connection test failed: {error}")
                 }
-                Some(error) => Err(ClientError::ConnectionTest(error)),
+                Some(error) => bail!(
+                    "the connection test failed: {error}; `roadstead upstream update` corrects the address, the \
+                     credentials or the authority"
+                ),
             };
         }
         Command::Rules { upstream, set, clear: false } if set.is_empty() => {

@@ -19,7 +19,9 @@ any characters. The most specific rule that matches decides. If there is an `all
 
 /// Parses rules such as `deny internal/**`.
 pub(crate) fn parse(texts: &[String]) -> Result<Vec<Rule>, InputError> {
-    let parse = |text: &String| text.parse::<domain::Rule>().map_err(|error| InputError::Rule(shown(text), error));
+    let parse = |text: &String| {
+        text.parse::<domain::Rule>().map_err(|error| InputError::Invalid(format!("`{}` {error}", shown(text))))
+    };
     texts.iter().map(|text| Ok(Rule::from(&parse(text)?))).collect()
 }
 

@@ -9,6 +9,7 @@
 use std::cmp::Reverse;
 
 use roadstead_proto::configuration::identity_provider::{ClaimRule, ProviderKind};
+use roadstead_proto::configuration::team::GITHUB_REPOSITORY;
 use roadstead_proto::image::pattern::Pattern;
 use serde_json::{Map, Value};
 
@@ -68,7 +69,7 @@ pub(super) fn job_name(kind: ProviderKind, claims: &Claims) -> String {
     let specific = match kind {
         ProviderKind::Generic => None,
         ProviderKind::GitLab => joined("project_path", "job", "job_id"),
-        ProviderKind::GitHub => joined("repository", "run", "run_id"),
+        ProviderKind::GitHub => joined("repository", "run", "run_id").map(|name| format!("{GITHUB_REPOSITORY}{name}")),
         ProviderKind::Kubernetes => joined("sub", "in pod", "kubernetes.io.pod.name"),
     };
     let name = specific.or_else(|| text("sub")).unwrap_or_else(|| "unknown".to_owned());
@@ -271,7 +272,7 @@ mod tests {
     fn a_job_is_named_by_project_repository_or_service_account() {
         for (kind, claims, name) in [
             (ProviderKind::GitLab, of_gitlab(), "platform/ci/tools job 331"),
-            (ProviderKind::GitHub, of_github(), "octo/app run 987"),
+            (ProviderKind::GitHub, of_github(), "repo:octo/app run 987"),
             (ProviderKind::Kubernetes, of_kubernetes(), "system:serviceaccount:builds:runner in pod build-7"),
             (ProviderKind::Generic, of_github(), "repo:octo/app:ref:refs/heads/main"),
             (ProviderKind::GitLab, claims(json!({"sub": "a\nb"})), "ab"),

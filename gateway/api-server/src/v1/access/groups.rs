@@ -2,8 +2,10 @@
 
 use std::collections::HashSet;
 
-use roadstead_api::{self as api, GroupName, GroupSpec, v1};
+use roadstead_api::{self as api, GroupName, GroupSpec, Teams, v1};
 use roadstead_proto::configuration::registry::{Group, GroupId};
+use roadstead_proto::configuration::team::Team;
+use roadstead_proto::configuration::team::TeamPattern;
 use roadstead_proto::metadata::command::Command;
 
 use crate::call::{Call, find_group};
@@ -12,8 +14,13 @@ use crate::reply::Reply;
 use crate::router::Route;
 use crate::v1::settings::upstreams::used_by;
 
+/// The most patterns in all teams of a group. While a rule names teams, each pull is matched against all of them.
+const TEAM_PATTERNS_MAX: usize = 1000;
+
 pub(super) fn routes() -> Vec<Route> {
     vec![
+        Route::new(v1::LIST_TEAMS, list_teams),
+        Route::with(v1::CHANGE_TEAMS, change_teams),
         Route::new(v1::LIST_GROUPS, list),
         Route::with(v1::CREATE_GROUP, create),
         Route::new(v1::SHOW_GROUP, show),
@@ -43,4 +50,29 @@ async fn show(call: Call) -> Result<Reply, ApiError> {
 async fn delete(call: Call) -> Result<Reply, ApiError> {
     let group = call.group(&call.configuration().await?)?;
     call.execute(Command::DeleteGroup(group.id)).await
+}
+
+async fn list_teams(call: Call) -> Result<Reply, ApiError> {
+    Reply::json(&Teams::from(&call.group(&call.configuration().await?)?))
+}
+
+async fn change_teams(call: Call, Teams { teams }: Teams) -> Result<Reply, ApiError> {
+    let group = call.group(&call.configuration().await?)?;
+    let parse = |(name, members): (String, Vec<String>)| {
+        if !name.parse::<TeamPattern>().is_ok_and(|pattern| pattern.as_str() == name) || name.contains(['*', ':']) {
+            return Err(ApiError::field("teams", "must have names without `*`, `:` and `,`"));
+        }
+        let members = members.iter().map(|text| text.parse()).collect::<Result<_, _>>();
+        Ok(Team {
+            members: members
+                .map_err(|error| ApiError::field("teams", format_args!("`{name}` has a pattern that {error}")))?,
+            name,
+        })
+    };
+    let teams: Vec<_> = teams.into_iter().map(parse).collect::<Result<_, _>>()?;
+    if group.teams.with(&teams).as_slice().iter().map(|team| team.members.len()).sum::<usize>() > TEAM_PATTERNS_MAX {
+        return Err(ApiError::field("teams", format_args!("may have at most {TEAM_PATTERNS_MAX} patterns together")));
+    }
+    let (_, configuration) = call.change(Command::ChangeTeams { group: group.id, teams }).await?;
+    Reply::json(&Teams::from(&call.group(&configuration)?))
 }

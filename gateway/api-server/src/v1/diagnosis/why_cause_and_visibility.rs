@@ -13,11 +13,12 @@ use std::time::Duration;
 use roadstead_access::authentication::{AuthenticatedPrincipal, Principal};
 use roadstead_access::authorization;
 use roadstead_api::{self as api, CauseCount, Step, Story, Why, WhyQuery, v1};
+use roadstead_proto::configuration::team::ANONYMOUS;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::limits;
 use roadstead_proto::records::story::search::{FoundStories, STORIES_FOUND_MAX, StoryQuery};
 use roadstead_proto::records::story::search_terms::SearchTerms;
-use roadstead_proto::records::story::{self, ANONYMOUS, Cause};
+use roadstead_proto::records::story::{self, Cause};
 use roadstead_proto::time::millis;
 
 use super::story_outline::outline;

@@ -35,6 +35,7 @@ async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply, ApiError> {
         upstream: query.upstream_id,
         image: image(&call, query.image.as_deref())?,
         principal: query.principal,
+        teams: configuration.groups.iter().map(|group| (group.id.0, group.teams.clone())).collect(),
         error: query.error,
     };
     let skip = usize::try_from(page.page - 1).unwrap_or(usize::MAX).saturating_mul(size);

@@ -10,7 +10,6 @@ use futures::StreamExt as _;
 use roadstead_api::{IMAGE_USE_DAYS, Image, ImageCounts, ImageKind, ImageOrder, ImageQuery, Images, v1};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
-use roadstead_proto::configuration::rule::ClientRules;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::day::Day;
 use roadstead_proto::limits;
@@ -124,7 +123,7 @@ pub(super) fn shown(
     let snapshot = call.snapshot();
     let is_denied_by_registries = !registries.is_empty()
         && registries.iter().filter_map(|one| snapshot.registries.get(&one.id)).all(|view| {
-            let rules = ClientRules::new(&view.rules, &view.registry.name, String::new, call.now());
+            let rules = view.rules_for(String::new, call.now());
             view.upstream(*id).is_some_and(|at| rules.of_image(&at.full_name(repository)).denial(None).is_some())
         });
     // Another group may know the upstream under another host.
@@ -181,7 +180,7 @@ async fn count(
         let week = week?;
         listing.is_cut |= !week.is_complete;
         for pulls in &week.pulls {
-            listing.add_pulls(pulls);
+            listing.add_pulls(pulls, configuration.team(pulls.image.group, &pulls.account));
         }
         report.add(week).await;
     }

@@ -9,3 +9,4 @@ mod savings;
 pub(crate) mod storage;
 pub(crate) mod traffic_savings_and_refusals;
 pub(crate) mod usage;
+pub(crate) mod who_pulled;

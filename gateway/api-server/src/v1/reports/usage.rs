@@ -15,7 +15,7 @@ use crate::reply::Reply;
 use crate::router::Route;
 
 /// The response header that is set if the usage report is incomplete because some data was not read.
-const INCOMPLETE: HeaderName = HeaderName::from_static("x-incomplete");
+pub(super) const INCOMPLETE: HeaderName = HeaderName::from_static("x-incomplete");
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::with(v1::LIST_USAGE, usage)]

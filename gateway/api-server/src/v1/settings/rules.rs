@@ -7,7 +7,6 @@ use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::rule::{self as domain, Effect, GroupRules};
 use roadstead_proto::configuration::upstream::Upstream;
-use roadstead_proto::day::Day;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::time::Timestamp;
 
@@ -88,9 +87,9 @@ pub(crate) fn check_registry(all: &Configuration, group: GroupId, rule: &domain:
     }
 }
 
-/// Returns the rules with `change` applied. Pins and releases that have ended are dropped.
+/// Returns the rules with `change` applied. Pins that have ended are dropped.
 fn changed(mut rules: Vec<domain::Rule>, change: &RuleChange, now: Timestamp) -> Result<GroupRules, ApiError> {
-    let is_manual = |rule: &domain::Rule| matches!(rule.effect, Effect::Pin | Effect::Release);
+    let is_manual = |rule: &domain::Rule| rule.effect == Effect::Pin;
     let parse = |field, rules| Rule::parse_for_group(rules).map_err(|error| ApiError::field(field, error));
     // A rule that is removed and added in one change is edited, and keeps its number.
     let mut position = usize::MAX;
@@ -107,13 +106,9 @@ fn changed(mut rules: Vec<domain::Rule>, change: &RuleChange, now: Timestamp) ->
         rules.retain(|rule| is_manual(rule) && !declared.iter().any(|other| other.has_subject_of(rule)));
         rules.splice(..0, declared);
     }
-    for mut rule in parse("add", &change.add)?.to_vec() {
+    for rule in parse("add", &change.add)?.to_vec() {
         if rule.has_ended(now) {
             return Err(ApiError::field("until", "must be in the future"));
-        }
-        if rule.effect == Effect::Release && rule.until.or(rule.from).is_none() {
-            let longest = rules.iter().filter_map(|other| other.delay).max().unwrap_or_default();
-            rule.until = Some(Day::of(now.after(longest)).after(1).start());
         }
         rules.retain(|other| !other.has_subject_of(&rule));
         rules.insert(std::mem::replace(&mut position, usize::MAX).min(rules.len()), rule);

@@ -110,11 +110,11 @@ async fn a_failed_head_and_the_get_that_repeats_it_are_one_failure() {
 }
 
 #[tokio::test]
-async fn a_client_that_only_checks_a_tag_makes_no_pull_but_is_named_by_the_trial_of_a_rule() {
+async fn a_client_that_only_checks_a_tag_makes_no_pull_but_is_named_by_trials_and_adoption() {
     let (office, ..) = with_images().await;
     office.request_manifests(&[(Method::HEAD, "single")]).await;
-    office.counts_after_all_requests().await;
-    assert_eq!(office.pulls_by_tag(0).await, json!({}));
+    assert_eq!(office.counts_after_all_requests().await["pulls"], 0);
     let trial = office.admin().get("/api/v1/upstreams/1/rules/trial?rule=deny+a:single").await.body;
     assert_eq!(trial["refused"][0]["principal"], "anonymous");
+    assert_eq!(office.admin().get("/api/v1/adoption").await.body["teams"][0]["name"], "anonymous");
 }

@@ -15,6 +15,7 @@ use crate::visit::Visit;
 pub struct History<'a> {
     visit: &'a Visit,
     registry: u64,
+    group: u64,
     /// The name of the image whose page shows this history. The history's forms redirect to that page after a change.
     page: &'a str,
     explained: &'a Explanation,
@@ -30,7 +31,15 @@ impl<'a> History<'a> {
         let count = explained.by_rules.history.len();
         let rows = Pager::first(5, visit.uri.path(), &visit.query, "history", count);
         let may_change = visit.may_change(registry.common.group_id);
-        (count > 0).then_some(Self { visit, registry: registry.common.id, page, explained, rows, may_change })
+        (count > 0).then_some(Self {
+            visit,
+            registry: registry.common.id,
+            group: registry.common.group_id,
+            page,
+            explained,
+            rows,
+            may_change,
+        })
     }
 
     fn is_served(&self, seen: &TagDigest) -> bool {
@@ -41,18 +50,24 @@ impl<'a> History<'a> {
         self.explained.by_rules.selected_by.as_ref().map(|deciding| &deciding.rule)
     }
 
+    fn who(&self, seen: &TagDigest) -> String {
+        super::who_and_recall::address(self.group, &format!("{}@{}", self.explained.name, seen.digest))
+    }
+
     /// The button next to a digest in the tag's history, such as "Pin": its label, and the URL of the form that it
     /// opens.
     fn action(&self, seen: &TagDigest) -> Option<(&'static str, String)> {
         let Explanation { name, reference, .. } = self.explained;
-        let (label, effect, image) = match seen.held_until {
-            Some(_) => ("Release", "release", name.clone()),
+        let label = match seen.held_until {
+            _ if seen.is_blocked() => return None,
+            Some(_) => return self.may_change.then(|| ("Release", self.who(seen) + "&release=yes")),
             None if self.is_served(seen) && self.explained.pin().is_some() => return None,
-            None if self.is_served(seen) => ("Pin", "pin", format!("{name}:{reference}")),
+            None if self.is_served(seen) => "Pin",
             None if seen == &self.explained.by_rules.history[0] => return None,
-            None => ("Roll back", "pin", format!("{name}:{reference}")),
+            None => "Roll back",
         };
-        let values = Fields::of("effect", effect).with("image", image).with("digest", &seen.digest);
+        let values =
+            Fields::of("effect", "pin").with("image", format!("{name}:{reference}")).with("digest", &seen.digest);
         self.may_change.then(|| (label, rule_form::address(self.registry, &values.with("page", self.page))))
     }
 }

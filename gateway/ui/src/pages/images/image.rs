@@ -158,6 +158,12 @@ impl ImagePage<'_> {
         ImageName::address(name, Some(self.registry.common.id))
     }
 
+    fn who(&self, digest: Option<&str>) -> String {
+        let name = &self.explained.name;
+        let image = digest.map_or_else(|| name.clone(), |digest| with_reference(name, digest));
+        super::who_and_recall::address(self.registry.common.group_id, &image)
+    }
+
     fn address_in(&self, registry: &FullRegistry) -> String {
         ImageName::address(self.name, Some(registry.common.id))
     }
@@ -212,7 +218,7 @@ impl ImagePage<'_> {
             let of_teams = rule.to_domain().ok().filter(|rule| !rule.teams.is_empty())?;
             let rules = GroupRules::new(vec![of_teams]).ok()?;
             let rules = ClientRules::of_all_clients(&rules, self.visit.clock.now).of_image(name);
-            rules.verdict(tag.as_ref()).map(|_| rule.to_string())
+            rules.denying_or_replacing(tag.as_ref()).map(|_| rule.to_string())
         };
         self.rules.iter().filter_map(text_if_matching).collect()
     }

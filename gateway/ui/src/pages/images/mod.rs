@@ -6,6 +6,7 @@ mod image;
 mod list;
 mod purge_and_download;
 mod shared;
+mod who_and_recall;
 
 use axum::Router;
 use axum::routing::get;
@@ -19,6 +20,7 @@ use crate::visit::Visit;
 pub fn routes() -> Router {
     Router::new()
         .route("/ui/images", get(list::show).post(purge_and_download::change_chosen))
+        .route(who_and_recall::PATH, get(who_and_recall::show).post(who_and_recall::change))
         .route("/ui/images/{*name}", get(image::show).post(purge_and_download::download_one))
 }
 

@@ -23,13 +23,11 @@ pub struct RuleText {
 impl RuleText {
     pub fn of(rule: &Rule) -> Self {
         let tag = rule.tag.as_ref().map(|tag| format!(":{tag}")).unwrap_or_default();
-        let released =
-            rule.digest.as_ref().filter(|_| rule.effect == Effect::Release).map(|digest| format!("@{digest}"));
         let instead = rule.instead.as_ref().filter(|_| rule.effect != Effect::Replace);
         let message = [rule.reason.as_deref().map(sentence), instead.map(|image| format!("Use {image}."))];
         Self {
             effect: sentence(&rule.effect.to_string()).trim_end_matches('.').to_owned(),
-            image: ImageName::new(format!("{}{}", rule.image, released.unwrap_or(tag))),
+            image: ImageName::new(format!("{}{tag}", rule.image)),
             rest: rule_form::short(rule.to_string().splitn(3, ' ').nth(2).unwrap_or_default()),
             message: message
                 .into_iter()

@@ -4,7 +4,7 @@
 mod chart;
 mod dockerfile;
 mod mention;
-mod text_file;
+pub(super) mod text_file;
 mod yaml;
 mod yaml_tree;
 

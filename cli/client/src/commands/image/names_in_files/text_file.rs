@@ -4,13 +4,13 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-pub(super) fn open(path: &Path) -> io::Result<String> {
+pub(crate) fn open(path: &Path) -> io::Result<String> {
     read(File::open(path)?)
 }
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark, which PowerShell writes. Invalid UTF-8 is replaced instead of
 /// rejected, because it may be only in a comment.
-pub(super) fn read(mut source: impl Read) -> io::Result<String> {
+pub(crate) fn read(mut source: impl Read) -> io::Result<String> {
     let mut bytes = Vec::new();
     source.read_to_end(&mut bytes)?;
     let utf16 = |unit: fn([u8; 2]) -> u16| {

@@ -26,20 +26,26 @@ impl ByRules {
     /// newest first.
     pub(super) fn of_tag(candidate: &Candidate, tag: &Tag, upstream: UpstreamId, history: &[SeenDigest]) -> Self {
         let rules = &candidate.rules_at(upstream).cloned().unwrap_or_default();
-        let chosen = rules.choose(tag, history);
+        let chosen = rules.choose(tag, history, &[]);
         let choice = chosen.ok().flatten();
         let digest = choice.map(|choice| choice.digest);
         let held_until =
             |seen: &SeenDigest| rules.end_of_hold(rules.cooldown(tag)?, seen).filter(|_| Some(seen.digest) != digest);
-        let rule = choice.map(|choice| choice.rule).or_else(|| rules.cooldown(tag));
+        let rule = choice.and_then(|choice| choice.rule).or_else(|| rules.cooldown(tag));
         let notice = candidate.notice(upstream, choice.and_then(|choice| choice.notice()));
         let shown = |seen: &SeenDigest| TagDigest {
             digest: seen.digest.to_string(),
             first_seen_at: seen.first_seen_at.into(),
-            held_until: held_until(seen).map(Into::into),
+            held_until: held_until(seen).filter(|_| rules.blocking(seen.digest).is_none()).map(Into::into),
+            verdict: rules.verdict_on(seen.digest).map(|verdict| verdict.kind.into()),
         };
         let newer = history.iter().take_while(|seen| Some(seen.digest) != digest);
-        let held = newer.filter_map(|seen| Some(steps::held(seen.digest, &time_text(held_until(seen)?))));
+        let held = newer.filter(|_| choice.is_some()).filter_map(|seen| match rules.blocking(seen.digest) {
+            Some(verdict) => Some(Step::new(format!("The newer image {verdict}."))),
+            None => Some(steps::held(seen.digest, &time_text(held_until(seen)?))),
+        });
+        let unconfirmed =
+            choice.filter(|choice| choice.is_unconfirmed).map(|choice| steps::held_is_unconfirmed(choice.digest));
         Self {
             outcome: RuleOutcome {
                 replaces: None,
@@ -50,11 +56,12 @@ impl ByRules {
             digest,
             is_pinned: rule.is_some_and(|one| one.rule.effect == Effect::Pin),
             denial: (candidate.denial_at(upstream).filter(|_| !history.is_empty()))
-                .or(chosen.err().map(|held| Denial::of_cooldown(held, upstream))),
+                .or(chosen.err().map(|why| Denial::of_choice(why, upstream))),
             steps: choice
-                .map(|choice| steps::chosen(choice.rule, choice.digest))
+                .map(|choice| steps::chosen(choice.reason(), choice.digest))
                 .into_iter()
-                .chain(held.take(1))
+                .chain(unconfirmed)
+                .chain(held.take(2))
                 .collect(),
         }
     }
@@ -72,7 +79,9 @@ impl ByRules {
         let notice = candidate.notice(upstream, chosen.ok().flatten());
         Self {
             outcome: RuleOutcome { warning: notice.map(|notice| notice.text().to_owned()), ..RuleOutcome::default() },
-            denial: chosen.err().map(|held| Denial::of_cooldown(held, upstream)),
+            denial: candidate
+                .blocking(upstream, manifest.digest)
+                .or(chosen.err().map(|held| Denial::of_cooldown(held, upstream))),
             ..Self::default()
         }
     }

@@ -18,6 +18,7 @@ use roadstead_cache::resolve::PullForecast;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::cache::entry::{ContentAccess, EntryRef, Freshness, TagEntry};
 use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::team::ANONYMOUS;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::digest::Digest;
@@ -26,7 +27,7 @@ use roadstead_proto::image::namespace::{HUB, Namespace};
 use roadstead_proto::image::tag_history::SeenDigest;
 use roadstead_proto::image_reference::{ImageReference, with_reference};
 use roadstead_proto::metadata::query::{Consistency, ContentView};
-use roadstead_proto::records::story::{ANONYMOUS, Step};
+use roadstead_proto::records::story::Step;
 
 use self::by_rules::ByRules;
 use self::hidden_upstreams::hidden_upstreams;
@@ -273,7 +274,7 @@ async fn find<'a>(
                     history.read_tags(candidates, &entry(upstream), now.since(first_seen_at), Consistency::Local).await;
             }
             by_rules =
-                ByRules::of_digest(candidate, upstream, SeenDigest { digest: *digest, first_seen_at }, tags.as_deref());
+                ByRules::of_digest(candidate, upstream, SeenDigest::new(*digest, first_seen_at), tags.as_deref());
             source = Some(upstream);
         }
     }

@@ -1,5 +1,7 @@
-//! `roadstead group`: lists, creates and deletes groups. A group is a team with its own registries, upstreams and
+//! `roadstead group`: lists, creates and deletes groups. A group is a tenant with its own registries, upstreams and
 //! tokens.
+
+pub(crate) mod team;
 
 use roadstead_api::{FullRegistry, Group, RegistryFields, Role, v1, v4};
 use roadstead_cli_common::api::{Api, ApiError, Received};
@@ -16,7 +18,7 @@ use crate::output::{Column, CommandOutput, cell, time};
 pub(crate) const LONG_ABOUT: &str = "\
 List, create and delete groups.
 
-A group is a team. Its tokens reach only its own virtual registries, upstreams and cache, unless they have the role admin. Other
+A group is a tenant. Its tokens reach only its own virtual registries, upstreams and cache, unless they have the role admin. Other
 commands select a group with --group.";
 
 #[derive(Debug, clap::Subcommand)]

@@ -1,0 +1,151 @@
+//! `roadstead image recall`: stops digests, and reports what that has changed and who has got them.
+
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{bail, ensure};
+use roadstead_api::{DigestVerdict, GroupName, VerdictChange, VerdictEffects, v1};
+use roadstead_cli_common::api::Api;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::limits;
+use roadstead_proto::text::Note;
+use roadstead_proto::text::{counted, short_id};
+
+use super::names_in_files::text_file;
+use super::who;
+use crate::error::{InputError, Result};
+use crate::find;
+use crate::output::{Column, CommandOutput, cell, joined, optional, time};
+
+pub(super) const LONG_ABOUT: &str = "\
+Stop serving digests, and show who has got them
+
+A recalled digest is served under no name, in no registry of the group, and neither are its platforms. Its tags fall back to the
+last good image. It need not have been seen yet. The command fails if a gateway does not confirm the recall.
+
+Without digests, it lists the recalled, released and withdrawn ones.";
+
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    /// Digests, alone or after a name and @
+    #[arg(value_name = "DIGEST")]
+    digests: Vec<String>,
+    /// Also those in this file, one on each line; # begins a comment, and - is standard input
+    #[arg(short, long)]
+    file: Option<PathBuf>,
+    /// Why; clients and the audit log show it
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<Note>,
+    /// Remove the verdicts on these digests
+    #[arg(long, conflicts_with = "reason")]
+    undo: bool,
+    /// The group, by number or path [default: that of the default registry]
+    #[arg(long)]
+    group: Option<GroupName>,
+    /// In all groups; for admins
+    #[arg(long, conflicts_with = "group")]
+    all_groups: bool,
+}
+
+const COLUMNS: [Column<DigestVerdict>; 5] = [
+    ("DIGEST", |one| cell(&one.digest)),
+    ("VERDICT", |one| {
+        let scope = one
+            .name
+            .as_ref()
+            .map(|name| format!("as {name}"))
+            .or(one.group_id.is_none().then(|| "in all groups".to_owned()));
+        let cause = one.cause.as_ref().map(|cause| format!("with {}", short_id(cause)));
+        cell(Vec::from_iter([Some(one.kind.to_string()), scope, cause].into_iter().flatten()).join(" "))
+    }),
+    ("AT", |one| time(&one.at)),
+    ("BY", |one| cell(&one.author)),
+    ("REASON", |one| optional(one.reason.as_ref())),
+];
+
+pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<()> {
+    let Flags { digests: mut texts, file, reason, undo, group, all_groups } = flags;
+    let is_list = texts.is_empty() && file.is_none() && reason.is_none() && !undo;
+    if let Some(path) = file {
+        let text = if path == Path::new("-") { text_file::read(std::io::stdin()) } else { text_file::open(&path) };
+        let text = text.map_err(|source| InputError::Read { path, source })?;
+        let lines = text.trim_start_matches('\u{feff}').lines().filter_map(|line| line.split('#').next());
+        texts.extend(lines.flat_map(str::split_whitespace).map(str::to_owned));
+    }
+    // All digests are checked first, so that a long list is not recalled in part.
+    let parse = |text: &String| {
+        let digest = text.rsplit('@').next().unwrap_or_default().parse::<Digest>();
+        digest.map(|digest| digest.to_string()).map_err(|_| {
+            InputError::Invalid(format!(
+                "`{}` is not a digest, which is sha256: and 64 hexadecimal digits; `roadstead tag history` \
+                 shows those of a tag",
+                cell(text)
+            ))
+        })
+    };
+    let digests: Vec<_> = texts.iter().map(parse).collect::<Result<_, _>>()?;
+    let group = find::group(api, group).await?;
+    if is_list {
+        let verdicts = api.list("list the verdicts", v1::LIST_VERDICTS.id(group)).await?;
+        say(CommandOutput::list(&COLUMNS, verdicts, "No digest is recalled, released or withdrawn."));
+        return Ok(());
+    }
+    if digests.is_empty() || (reason.is_none() && !undo) {
+        bail!(InputError::Invalid("a recall needs at least one digest, and --reason or --undo".to_owned()));
+    }
+    let scope = if all_groups { "all groups".to_owned() } else { scope(api, &group).await? };
+    let mut unconfirmed = Vec::new();
+    for batch in digests.chunks(limits::DIGESTS_MAX) {
+        let mut change =
+            VerdictChange { reason: reason.as_ref().map(Note::to_string), all_groups, ..VerdictChange::default() };
+        *if undo { &mut change.undo } else { &mut change.recall } = batch.to_vec();
+        let action = if undo { "undo the recall" } else { "recall the digests" };
+        let effects = api.call(action, v1::CHANGE_VERDICTS.id(group.clone()).fields(&change)).await?;
+        let number = counted(batch.len() as u64, "digest");
+        let text = if undo {
+            format!("Removed the verdicts on {number}.\n")
+        } else {
+            format!("Recalled {number} in {scope}.\n{}", report(&effects))
+        };
+        unconfirmed.clone_from(&effects.unconfirmed_gateways);
+        say(CommandOutput::new(text, effects.into_json()));
+    }
+    ensure!(
+        unconfirmed.is_empty(),
+        "the change is stored, but these gateways have not confirmed it: {}. If one still runs, it serves as \
+         before; take it out of the load balancer, or run the command again",
+        joined(unconfirmed)
+    );
+    Ok(())
+}
+
+/// Names the group, and says if the caller knows of others, which a recall does not reach.
+async fn scope(api: &Api, group: &GroupName) -> Result<String> {
+    let path = api.call("find the group", v1::SHOW_GROUP.id(group.clone())).await?.into_value().path;
+    let has_others = api.list("list the groups", v1::LIST_GROUPS).await?.len() > 1;
+    let others = if has_others { ", but not in other groups; for those, an admin adds --all-groups" } else { "" };
+    Ok(format!("all registries of the group `{}`{others}", cell(path)))
+}
+
+fn report(effects: &VerdictEffects) -> String {
+    let mut text = String::new();
+    for (title, digests) in [
+        ("Platforms and indexes that were recalled too", &effects.also_recalled),
+        ("Platforms that are still served, because an earlier image has them too", &effects.spared),
+    ] {
+        text.extend(digests.first().map(|_| format!("\n{title}:\n")));
+        text.extend(digests.iter().map(|digest| format!("  {}\n", cell(digest))));
+    }
+    if !effects.uncached.is_empty() {
+        let number = counted(effects.uncached.len() as u64, "digest");
+        let _ = writeln!(text, "\nThe cache lacks {number}; their platforms and indexes are recalled when first seen.");
+    }
+    text += if effects.tags.is_empty() { "\nNo tag has changed.\n" } else { "\nTags:\n" };
+    for tag in &effects.tags {
+        let now = tag.digest.as_ref().map_or("is refused, because it has no acceptable image".to_owned(), |digest| {
+            format!("went back to {digest}")
+        });
+        let _ = writeln!(text, "  {} {}", cell(&tag.image), cell(now));
+    }
+    format!("{text}\n{}", who::text(&effects.pulled))
+}

@@ -1,0 +1,118 @@
+//! `roadstead image who`: shows which clients have got a digest or an image. `image list --pulled` lists what they got.
+
+use std::collections::BTreeSet;
+
+use roadstead_api::{GroupName, Puller, Pullers, PullersQuery, v1};
+use roadstead_cli_common::api::Api;
+use roadstead_proto::text::{count, short_id};
+use serde_json::json;
+
+use crate::error::Result;
+use crate::find::ImageNames;
+use crate::output::{Column, CommandOutput, cell, joined, rows, time};
+
+// Not a doc comment: clap would print it.
+#[derive(Debug, clap::Args)]
+pub struct Filter {
+    /// Only the pulls of this team
+    #[arg(long)]
+    team: Option<String>,
+    /// Only pulls since this day or time in UTC, such as 2027-01-15 [default: 90 days ago]
+    #[arg(long, value_name = "DATE")]
+    from: Option<String>,
+    /// Only pulls until this day or time
+    #[arg(long, value_name = "DATE")]
+    to: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    /// A digest, or an image as for `docker pull`; without a tag, all tags
+    #[arg(value_name = "DIGEST|IMAGE")]
+    image: String,
+    #[command(flatten)]
+    filter: Filter,
+    /// Only in this group, by number or path
+    #[arg(long)]
+    group: Option<GroupName>,
+    /// Print CSV
+    #[arg(long)]
+    csv: bool,
+}
+
+impl Filter {
+    pub(super) fn is_set(&self) -> bool {
+        self.team.is_some() || self.from.is_some() || self.to.is_some()
+    }
+
+    async fn read(self, api: &Api, image: Option<String>, group_id: Option<GroupName>) -> Result<Pullers> {
+        let names = ImageNames::load(api).await?;
+        // A name may be pasted with Roadstead's address and a prefix.
+        let without_prefix = |text: String| {
+            names.parse(&text).filter(|image| image.registry.is_some()).map_or(text, |mut image| {
+                image.registry = None;
+                image.to_string()
+            })
+        };
+        let Self { team, from, to } = self;
+        let query = PullersQuery { image: image.map(without_prefix), team, group_id, from, to, format: None };
+        let answer = api.call("find out who pulled", v1::SHOW_PULLERS.fields(&query)).await?.into_value();
+        if let Some(team) = query.team.filter(|_| answer.pullers.is_empty()) {
+            eprintln!("No pull of a team `{}` was found; without --team, all teams are listed.", cell(team));
+        }
+        Ok(answer)
+    }
+}
+
+const COLUMNS: [Column<Puller>; 8] = [
+    ("GROUP", |one| one.group_id.to_string()),
+    ("TEAM", |one| cell(&one.team)),
+    ("CLIENT", |one| cell(&one.principal)),
+    ("IMAGE", |one| joined(one.tagged_names())),
+    ("DIGEST", |one| cell(short_id(&one.digest)) + if one.is_recalled { " (recalled)" } else { "" }),
+    ("FIRST (UTC)", |one| time(&one.first_at)),
+    ("LAST", |one| time(&one.last_at)),
+    ("PULLS", |one| count(one.pulls)),
+];
+
+pub(super) async fn run(api: &Api, Flags { image, filter, group, csv }: Flags) -> Result {
+    let answer = filter.read(api, Some(image), group).await?;
+    if csv {
+        eprint!("{}", incomplete(&answer));
+    }
+    let verdict = answer.verdict.as_ref().map(|verdict| {
+        let scope = verdict.group_id.map_or("all groups".to_owned(), |id| format!("group {id}"));
+        format!("\nThe digest was {} in {scope} at {}.\n", verdict.kind, time(&verdict.at))
+    });
+    let text = if csv { answer.to_csv() } else { text(&answer) + &verdict.unwrap_or_default() };
+    Ok(CommandOutput::new(text, json!(answer)))
+}
+
+/// Lists each pulled image once, as `name:tag@digest`. Other programs read the list, so warnings go to standard error.
+pub(super) async fn pulled(api: &Api, image: Option<String>, filter: Filter, group: Option<GroupName>) -> Result {
+    let mut answer = filter.read(api, image, group).await?;
+    eprint!("{}", incomplete(&answer));
+    if answer.pullers.extract_if(.., |one| one.is_recalled).count() > 0 {
+        eprintln!("Recalled digests are left out.");
+    }
+    let tagged: BTreeSet<_> =
+        answer.pullers.iter().filter(|one| !one.tags.is_empty()).map(|one| (&one.name, &one.digest)).collect();
+    let listed =
+        answer.pullers.iter().filter(|one| !one.tags.is_empty() || !tagged.contains(&(&one.name, &one.digest)));
+    let images: BTreeSet<_> =
+        listed.flat_map(|one| one.tagged_names().into_iter().map(|name| format!("{name}@{}", one.digest))).collect();
+    Ok(CommandOutput::new(images.iter().map(|image| cell(image) + "\n").collect::<String>(), json!(images)))
+}
+
+fn incomplete(answer: &Pullers) -> String {
+    answer.missing.iter().map(|reason| format!("The answer may be incomplete. {}\n", cell(reason))).collect()
+}
+
+pub(super) fn text(answer: &Pullers) -> String {
+    if answer.pullers.is_empty() {
+        return incomplete(answer) + "No client has got it. Pulls are remembered for 90 days.\n";
+    }
+    let is_one_group = answer.pullers.iter().all(|one| one.group_id == answer.pullers[0].group_id);
+    let table = rows(if is_one_group { &COLUMNS[1..] } else { &COLUMNS }, &answer.pullers);
+    format!("{}Pulled by {}:\n\n{table}", incomplete(answer), answer.summary())
+}

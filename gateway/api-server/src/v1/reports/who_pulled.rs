@@ -1,0 +1,204 @@
+//! Answers who has got a digest or an image, and says what the answer may lack.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use http::HeaderValue;
+use roadstead_api::{self as api, Puller, Pullers, UsageFormat, csv, v1};
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::rule::time_text;
+use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::Reference;
+use roadstead_proto::image_reference::ImageReference;
+use roadstead_proto::limits;
+use roadstead_proto::records::statistics::{Counts, PullersPage, PullersQuery};
+use roadstead_proto::time::Timestamp;
+
+use super::filters::span;
+use super::usage::INCOMPLETE;
+use crate::call::ReportCall;
+use crate::error::ApiError;
+use crate::reply::Reply;
+use crate::router::Route;
+use crate::services::newest_available;
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![Route::with(v1::SHOW_PULLERS, show)]
+}
+
+async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply, ApiError> {
+    let configuration = call.configuration().await?;
+    let group = call.listed_group(&configuration, query.group_id.as_ref())?;
+    let (from, to) = span(&call, query.from.as_deref(), query.to.as_deref())?;
+    // The clock of another gateway may be ahead, so there is no end unless the caller sets one.
+    let (from, to) = (query.from.map_or(0, |_| from.0), query.to.map_or(u64::MAX, |_| to.0));
+    let mut search = PullersQuery {
+        group: group.map(|id| id.0),
+        team: query.team.unwrap_or_default(),
+        from,
+        to,
+        ..Default::default()
+    };
+    let (digest, image) = query.image.as_deref().map(subject).transpose()?.unwrap_or_default();
+    // The host of an upstream may have a path, so the repository may be any end of the name.
+    if let Some(image) = &image {
+        let path = image.repository.as_str();
+        let ends = path.match_indices('/').map(|(at, _)| &path[at + 1..]).chain([path]).map(str::to_owned);
+        search.repositories = ends.chain(image.repository.official().map(|name| name.to_string())).collect();
+    }
+    let mut answer = pullers(&call, &configuration, digest.as_slice(), search).await?;
+    answer.pullers.retain(|one| image.as_ref().is_none_or(|image| is_of(image, one)));
+    let verdicts = verdicts(&configuration, group).filter(|one| Some(one.digest) == digest);
+    answer.verdict =
+        verdicts.min_by_key(|one| (one.kind != VerdictKind::Recalled, one.group, one.cause)).map(Into::into);
+    if query.format != Some(UsageFormat::Csv) {
+        return Reply::json(&answer);
+    }
+    let incomplete = answer.missing.first().map(|_| (INCOMPLETE, HeaderValue::from_static("true")));
+    Ok(Reply::new(answer.to_csv(), csv::MEDIA_TYPE).with(incomplete.into_iter().collect()))
+}
+
+/// Reads a digest, or an image without one. The digest of `name@digest` is looked for under all names.
+fn subject(text: &str) -> Result<(Option<Digest>, Option<ImageReference>), ApiError> {
+    let digest = text.trim().rsplit('@').next().unwrap_or_default();
+    if digest.starts_with("sha256:") || digest.starts_with("sha512:") {
+        return Ok((Some(parse_digest("image", digest)?), None));
+    }
+    // Tables show the first 12 digits of a digest. Taken for a name, they would find no client.
+    if digest.len() >= 12 && digest.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Ok((Some(parse_digest("image", &format!("sha256:{digest}"))?), None));
+    }
+    Ok((None, Some(text.parse().map_err(|error| ApiError::field("image", error))?)))
+}
+
+pub(crate) fn parse_digest(field: &'static str, text: &str) -> Result<Digest, ApiError> {
+    let shown: String = text.chars().take(80).collect();
+    text.parse().map_err(|_| {
+        ApiError::field(field, format_args!("has `{shown}`, which is not sha256: and 64 hexadecimal digits"))
+    })
+}
+
+fn is_of(image: &ImageReference, puller: &Puller) -> bool {
+    let name = image.name();
+    // The search has only returned repositories that the name may mean.
+    let is_named = puller.name == name || (image.namespace.is_none() && puller.name.ends_with(&format!("/{name}")));
+    // The images of a deleted upstream have no host any more.
+    (is_named || puller.name == image.repository.as_str())
+        && image.reference.as_ref().and_then(Reference::tag).is_none_or(|tag| puller.tags.contains(tag.as_str()))
+}
+
+/// The verdicts that hold in a group, or in any.
+pub(crate) fn verdicts(all: &Configuration, group: Option<GroupId>) -> impl Iterator<Item = &Verdict> {
+    all.verdicts.iter().filter(move |one| group.is_none() || one.group.is_none() || one.group == group)
+}
+
+/// Who has got one of `digests`, or a digest that was recalled with one. Without digests, `search` alone decides.
+pub(crate) async fn pullers(
+    call: &ReportCall,
+    configuration: &Configuration,
+    digests: &[Digest],
+    mut search: PullersQuery,
+) -> Result<Pullers, ApiError> {
+    let wanted = BTreeSet::from_iter(digests.iter().copied());
+    let caused = verdicts(configuration, search.group.map(GroupId))
+        .filter(|one| one.cause.is_some_and(|cause| wanted.contains(&cause)));
+    search.recalled_too =
+        caused.filter(|one| !wanted.contains(&one.digest)).map(|one| one.digest.to_string()).collect();
+    search.digests = wanted.iter().map(Digest::to_string).collect();
+    let _slot = call.services.usage_reports.take(&call.caller.group).await;
+    call.services.statistics.flush().await;
+    let page = newest_available(|consistency| call.common.meta.pullers(&search, consistency)).await?;
+    // No gateway has served a digest since its recall.
+    let recalled_at = |digest: &Digest| {
+        let mut recalls =
+            configuration.verdicts.iter().filter(|one| one.digest == *digest && one.kind == VerdictKind::Recalled);
+        recalls
+            .find(|one| one.group.is_none_or(|group| Some(group.0) == search.group))
+            .map_or(search.to, |one| one.at.0)
+    };
+    let until = digests.iter().map(recalled_at).max().unwrap_or(search.to);
+    let missing = missing(call, &page, search.from, until);
+    let mut sums = BTreeMap::<_, (BTreeSet<String>, Counts)>::new();
+    for row in page.rows {
+        let group = GroupId(row.group());
+        let upstream = configuration.upstream(UpstreamId(row.upstream()));
+        let name =
+            upstream.map_or_else(|| row.repository.clone(), |upstream| upstream.full_name(group, &row.repository));
+        let counts = row.counts();
+        let (tags, sum) = sums.entry((group, row.account, name, row.digest)).or_default();
+        tags.extend(Some(row.tag).filter(|tag| !tag.is_empty()));
+        sum.add(counts);
+    }
+    let recalls = configuration.verdicts.iter().filter(|one| one.kind == VerdictKind::Recalled);
+    let recalls: BTreeSet<_> = recalls.map(|one| (one.digest, one.group)).collect();
+    let is_recalled = |digest, group| [None, Some(group)].iter().any(|scope| recalls.contains(&(digest, *scope)));
+    let mut teams = BTreeMap::new();
+    let puller =
+        |((group, principal, name, digest), (tags, counts)): ((GroupId, String, _, String), (_, Counts))| Puller {
+            group_id: group.0,
+            team: teams
+                .entry((group, principal.clone()))
+                .or_insert_with(|| configuration.team(group, &principal))
+                .clone(),
+            principal,
+            name,
+            tags,
+            is_recalled: digest.parse().is_ok_and(|digest: Digest| is_recalled(digest, group)),
+            digest,
+            first_at: Timestamp(counts.first_pulled_at).into(),
+            last_at: Timestamp(counts.last_pulled_at).into(),
+            // A pull is a HEAD, a GET, or one of each.
+            pulls: counts.pulls.max(counts.tag_lookups),
+        };
+    let mut pullers: Vec<_> = sums.into_iter().map(puller).collect();
+    pullers.sort_by(|one, other| (one.group_id, &one.team).cmp(&(other.group_id, &other.team)));
+    Ok(Pullers { missing, verdict: None, pullers })
+}
+
+/// The reasons why pulls between the times `from` and `until` may be missing.
+fn missing(call: &ReportCall, page: &PullersPage, from: u64, until: u64) -> Vec<String> {
+    let oldest = call.now().before(limits::PULLERS_KEPT).0;
+    let is_in_period = |at: u64| at > from.max(oldest);
+    let mut missing = Vec::new();
+    if (1..oldest).contains(&from) {
+        missing.push("Pulls are remembered for only 90 days.".to_owned());
+    }
+    if page.is_cut {
+        missing.push("There are too many pulls for one answer; name an image, a team or a shorter period.".to_owned());
+    }
+    if is_in_period(page.dropped_at) {
+        missing.push(format!(
+            "Some pulls found no room in the records, last at {}.",
+            time_text(Timestamp(page.dropped_at))
+        ));
+    }
+    let first_pull = page.rows.iter().map(|row| row.counts().first_pulled_at).min().unwrap_or_default();
+    if let Some(lost) = page
+        .lost_gateways
+        .iter()
+        .filter(|lost| is_in_period(lost.at) && lost.at >= first_pull)
+        .max_by_key(|lost| lost.at)
+    {
+        let at = time_text(Timestamp(lost.at));
+        missing.push(format!(
+            "A gateway that is killed loses its last minute. The last to lose contact was {}, at {at}.",
+            lost.gateway
+        ));
+    }
+    let session = &call.services.session;
+    let fleet = session.fleet();
+    if session.is_unavailable() {
+        missing.push("The metadata has no quorum, so the newest pulls are missing.".to_owned());
+    }
+    let others = fleet.gateways.iter().filter(|member| member.registration.gateway != *session.gateway());
+    let unsent =
+        others.filter_map(|member| member.report.as_ref()?.unsent_since).chain(call.services.statistics.unsent_since());
+    if let Some(since) = unsent.min().filter(|since| since.0 < until) {
+        missing.push(format!(
+            "Some pulls since {} are not recorded yet; gateways report them every minute.",
+            time_text(since)
+        ));
+    }
+    missing
+}

@@ -1,0 +1,219 @@
+//! A recalled digest is served under no name, and its tags fall back to the last good image.
+
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_synthetic::image::Form;
+use roadstead_synthetic::index::Index;
+use roadstead_synthetic::registry::Fault;
+use serde_json::{Value, json};
+
+use super::{HARDENED, SHOP, VERDICTS, image, with_one_upstream, with_python};
+use crate::management_api::ManagementWorld;
+use crate::support::world::eventually;
+
+/// `app:1` had the good image 1, and has the poisoned image 2 now. A client has pulled both.
+async fn with_poison() -> ManagementWorld {
+    let office = with_one_upstream().await;
+    for seed in [1, 2] {
+        assert_eq!(office.pull_after_a_night_with(&image(seed)).await, image(seed).digest());
+    }
+    office
+}
+
+fn platform(index: &Index, position: usize) -> String {
+    index.images()[position].digest().to_owned()
+}
+
+fn sorted(mut digests: Vec<String>) -> Value {
+    digests.sort();
+    json!(digests)
+}
+
+#[tokio::test]
+async fn a_recall_stops_the_digest_and_its_platforms_and_says_what_has_changed() {
+    let office = with_poison().await;
+    office.world.upstream().push("app", "2", &image(2));
+    office.pull_as(SHOP, "app:2").await;
+    office.until_recorded_at(UpstreamId(1), "app:2", image(2).digest()).await;
+
+    let effects = office.recall(image(2).digest()).await;
+    let tags = json!([{ "image": "corp.example/app:1", "digest": image(1).digest() }, { "image": "corp.example/app:2", "digest": null }]);
+    assert_eq!(effects["tags"], tags);
+    assert_eq!(effects["also_recalled"], sorted(vec![platform(&image(2), 0), platform(&image(2), 1)]));
+    assert_eq!(effects["pulled"]["pullers"][0]["principal"], "token:rst_reader");
+
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    for reference in ["2", image(2).digest(), &platform(&image(2), 0), &platform(&image(2), 1)] {
+        let refused = office.by_digest(reference).await;
+        assert!(refused.status == 403 && refused.message().contains("it is poisoned"), "{reference}: {refused:?}");
+    }
+    let listed: Value = serde_json::from_slice(&office.request_as(SHOP, "app/tags/list").await.body).unwrap();
+    assert_eq!(listed["tags"], json!(["1"]));
+    assert_eq!(office.explained("app:1").await["digest"], image(1).digest());
+}
+
+#[tokio::test]
+async fn a_recall_holds_against_a_pin_an_outage_a_restart_and_an_eviction() {
+    let mut office = with_poison().await;
+    office.add_rule(&format!("pin corp.example/app:1 to {}", image(2).digest())).await;
+    office.recall(image(2).digest()).await;
+    office.evict_all().await;
+    office.world.upstream().set_faults([Fault::status(503, "UNAVAILABLE")]);
+    office.world.restart().await;
+    office.wait_days(2).await;
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+
+    office.world.meta.set_outage(true);
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    assert_eq!(office.by_digest(image(2).digest()).await.status, 403);
+}
+
+#[tokio::test]
+async fn a_recalled_digest_is_no_replacement_and_comes_under_no_other_name() {
+    let office = with_python().await;
+    office.add_rule("replace docker.io/library/python:3.9 with dhi.io/python:3.13").await;
+    office.world.upstreams[HARDENED].push("copy", "1", &image(2));
+    office.pull_as(SHOP, "library/python:3.9").await;
+    office.recall(image(2).digest()).await;
+    let by_digest = format!("library/python/manifests/{}", image(2).digest());
+    for path in ["library/python/manifests/3.9", "all/dhi.io/python/manifests/3.13", "all/copy/manifests/1", &by_digest]
+    {
+        assert_eq!(office.request_as(SHOP, path).await.status, 403, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_digest_is_recalled_before_it_was_seen_and_the_recall_is_undone() {
+    let office = with_one_upstream().await;
+    office.pull_after_a_night_with(&image(1)).await;
+    let effects = office.recall(image(2).digest()).await;
+    assert_eq!([&effects["tags"], &effects["uncached"]], [&json!([]), &json!([image(2).digest()])]);
+    office.world.upstream().push("app", "1", &image(2));
+    office.wait_days(1).await;
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    eventually("its platforms are recalled", async || office.by_digest(&platform(&image(2), 0)).await.status == 403)
+        .await;
+
+    office.judge(json!({ "undo": [image(2).digest()] })).await;
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(2).digest());
+    assert_eq!(office.reader().get(VERDICTS).await.body, json!([]));
+}
+
+#[tokio::test]
+async fn a_platform_of_an_earlier_image_is_spared_and_a_later_index_with_the_poison_is_recalled() {
+    let office = with_one_upstream().await;
+    let with = |first: u64, second: u64| {
+        Index::new(Form::Oci, vec![image(first).images()[0].clone(), image(second).images()[1].clone()])
+    };
+    let (poisoned, disguised) = (with(2, 1), with(2, 3));
+    office.pull_after_a_night_with(&image(1)).await;
+    office.pull_after_a_night_with(&poisoned).await;
+    let effects = office.recall(poisoned.digest()).await;
+    assert_eq!(
+        [&effects["also_recalled"], &effects["spared"]],
+        [&json!([platform(&poisoned, 0)]), &json!([platform(&image(1), 1)])]
+    );
+    assert_eq!(office.by_digest(&platform(&image(1), 1)).await.status, 200);
+
+    office.world.upstream().push("app", "1", &disguised);
+    office.wait_days(1).await;
+    eventually("the tag falls back", async || office.by_digest("1").await.digest() == image(1).digest()).await;
+}
+
+#[tokio::test]
+async fn a_recalled_platform_takes_its_index_with_it() {
+    let office = with_poison().await;
+    let effects = office.recall(&platform(&image(2), 0)).await;
+    assert_eq!((&effects["tags"][0]["digest"], &effects["spared"]), (&json!(image(1).digest()), &json!([])));
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+}
+
+#[tokio::test]
+async fn only_an_admins_recall_reaches_another_group_and_none_reveals_its_images() {
+    let office = with_poison().await;
+    let recall = json!({ "recall": [image(2).digest()], "reason": "a guess" });
+    let guessed = office.other_maintainer().patch("/api/v1/groups/2/verdicts", recall.clone()).await.body;
+    assert_eq!(
+        [&guessed["tags"], &guessed["also_recalled"], &guessed["spared"], &guessed["pulled"]["pullers"]],
+        [&json!([]); 4]
+    );
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(2).digest());
+
+    let everywhere = json!({ "recall": [image(2).digest()], "reason": "a fact", "all_groups": true });
+    office.other_maintainer().patch("/api/v1/groups/2/verdicts", everywhere.clone()).await.forbidden();
+    office.admin().patch("/api/v1/groups/2/verdicts", everywhere).await;
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    let undo = office.maintainer().patch(VERDICTS, json!({ "undo": [image(2).digest()] })).await;
+    undo.refused("undo", &format!("has {}, on which there is no verdict of this group alone", image(2).digest()));
+}
+
+#[tokio::test]
+async fn bad_input_is_refused_and_changes_nothing() {
+    let office = with_poison().await;
+    let recall = json!({ "recall": [image(2).digest()], "reason": "why not" });
+    office.reader().patch(VERDICTS, recall.clone()).await.forbidden();
+    office.other_maintainer().patch(VERDICTS, recall).await.not_found();
+    for (change, field, reason) in [
+        (
+            json!({ "recall": [image(2).digest(), "sha256:12"], "reason": "a" }),
+            "recall",
+            "has `sha256:12`, which is not sha256: and 64 hexadecimal digits",
+        ),
+        (json!({ "recall": [image(2).digest()] }), "reason", "is required for a recall"),
+        (
+            json!({ "release": [image(2).digest()] }),
+            "release",
+            "must have full names with a digest, and be for one group",
+        ),
+        (json!({ "recall": [] }), "base", "a change must have 1 to 1000 digests"),
+    ] {
+        office.maintainer().patch(VERDICTS, change).await.refused(field, reason);
+    }
+    assert_eq!(office.reader().get(VERDICTS).await.body, json!([]));
+}
+
+#[tokio::test]
+async fn a_recall_waits_for_the_other_gateways_and_names_one_that_has_lost_contact() {
+    let office = with_poison().await;
+    let (second, lost) = (office.world.gateway_named("second").await, office.world.gateway_named("lost").await);
+    let at_second = async || office.request_at(second.base(), super::DATA, "app/manifests/1").await.digest();
+    assert_eq!(at_second().await, image(2).digest());
+    let gateways = async || office.admin().get("/api/v1/cluster").await.body["gateways"].as_array().unwrap().len();
+    eventually("all gateways know each other", async || gateways().await == 3).await;
+    lost.kill_and_end_session(&office.world).await;
+
+    let effects = office.recall(image(2).digest()).await;
+    assert_eq!(effects["unconfirmed_gateways"], json!(["lost"]));
+    assert_eq!(
+        effects["pulled"]["pullers"][0]["principal"], "token:rst_maintainer",
+        "it has pulled at the second gateway"
+    );
+    assert!(effects["pulled"]["missing"][0].as_str().unwrap().contains("The last to lose contact was lost"));
+    assert_eq!(at_second().await, image(1).digest());
+}
+
+#[tokio::test]
+async fn a_good_image_that_was_evicted_gets_back_the_platform_that_it_shares_with_the_poison() {
+    let mut office = with_one_upstream().await;
+    let poisoned = Index::new(Form::Oci, vec![image(2).images()[0].clone(), image(1).images()[1].clone()]);
+    office.pull_after_a_night_with(&image(1)).await;
+    office.evict_all().await;
+    office.world.restart().await;
+    office.pull_after_a_night_with(&poisoned).await;
+    office.recall(poisoned.digest()).await;
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    eventually("the platform is spared", async || office.by_digest(&platform(&image(1), 1)).await.status == 200).await;
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+}
+
+#[tokio::test]
+async fn a_good_image_for_one_platform_is_spared_if_the_poisoned_index_includes_it() {
+    let office = with_one_upstream().await;
+    let good = image(1).images()[0].clone();
+    office.world.upstream().push("app", "1", &good);
+    office.by_digest("1").await;
+    office.until_recorded_at(UpstreamId(1), "app:1", good.digest()).await;
+    let poisoned = Index::new(Form::Oci, vec![good.clone(), image(2).images()[1].clone()]);
+    office.pull_after_a_night_with(&poisoned).await;
+    assert_eq!(office.recall(poisoned.digest()).await["spared"], json!([good.digest()]));
+    assert_eq!(office.by_digest("1").await.digest(), good.digest());
+}

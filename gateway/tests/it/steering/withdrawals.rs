@@ -1,0 +1,80 @@
+//! An image that its upstream has deleted during the cooldown is not served when the cooldown ends.
+
+use roadstead_synthetic::registry::Fault;
+
+use super::cooldowns::with_held_image;
+use super::{SHOP, VERDICTS, image};
+use crate::management_api::ManagementWorld;
+use crate::support::world::eventually;
+
+async fn until_withdrawn(office: &ManagementWorld) {
+    eventually("the digest is withdrawn", async || office.reader().get(VERDICTS).await.each("kind") == ["withdrawn"])
+        .await;
+}
+
+#[tokio::test]
+async fn a_held_image_that_was_deleted_and_corrected_is_never_served() {
+    let office = with_held_image().await;
+    office.world.upstream().remove("app", image(2).digest());
+    assert_eq!(office.pull_after_a_night_with(&image(3)).await, image(1).digest());
+    until_withdrawn(&office).await;
+
+    office.wait_days(2).await;
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    let refused = office.by_digest(image(2).digest()).await;
+    assert!(refused.status == 403 && refused.message().contains("its upstream deleted it"), "{refused:?}");
+    office.wait_days(1).await;
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(3).digest());
+}
+
+#[tokio::test]
+async fn a_deletion_just_before_the_end_of_the_cooldown_is_noticed_and_a_release_overrules_it() {
+    let office = with_held_image().await;
+    office.pull_after_a_night_with(&image(3)).await;
+    office.world.upstream().remove("app", image(2).digest());
+    office.wait_days(2).await;
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    until_withdrawn(&office).await;
+
+    office.release(&image(2)).await;
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(2).digest());
+}
+
+#[tokio::test]
+async fn an_outage_keeps_the_older_image_but_does_not_take_back_a_confirmed_one() {
+    let mut office = with_held_image().await;
+    office.world.upstream().set_faults([Fault::status(503, "UNAVAILABLE")]);
+    office.wait_days(3).await;
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    assert!(office.explained("app:1").await["steps"].to_string().contains("Until the upstream confirms"));
+
+    office.world.upstream().set_faults([]);
+    office.wait_days(1).await;
+    assert_eq!(office.pull_after_a_night_with(&image(2)).await, image(2).digest());
+    eventually("the confirmation is recorded", async || {
+        !office.explained("app:1").await["steps"].to_string().contains("Until the upstream")
+    })
+    .await;
+    office.world.upstream().set_faults([Fault::status(503, "UNAVAILABLE")]);
+    office.world.restart().await;
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(2).digest());
+}
+
+#[tokio::test]
+async fn an_upstream_that_refuses_the_held_image_has_not_confirmed_it() {
+    let office = with_held_image().await;
+    office.world.upstream().set_faults([Fault::status(451, "DENIED")]);
+    office.wait_days(3).await;
+    assert_ne!(office.request_as(SHOP, "app/manifests/1").await.header("docker-content-digest"), image(2).digest());
+}
+
+#[tokio::test]
+async fn a_held_image_is_withdrawn_if_the_upstream_deletes_it_and_rolls_the_tag_back() {
+    let office = with_held_image().await;
+    office.world.upstream().remove("app", image(2).digest());
+    office.pull_after_a_night_with(&image(1)).await;
+    office.pull_as(SHOP, "app:1").await;
+    until_withdrawn(&office).await;
+    office.wait_days(3).await;
+    assert_eq!(office.by_digest(image(2).digest()).await.status, 403);
+}

@@ -1,0 +1,87 @@
+//! The page that shows who has got an image or a digest. For a digest, it has the forms that recall and release it.
+
+use askama::Template;
+use roadstead_api::{GroupName, Pullers, PullersQuery, UsageFormat, VerdictChange, VerdictEffects, VerdictKind, v1};
+
+use crate::components::{Form, ImageName, Pager, Sign, State};
+use crate::error::Result;
+use crate::fields::Fields;
+use crate::format::{self, short_id};
+use crate::visit::Visit;
+
+pub(super) const PATH: &str = "/ui/who";
+
+#[derive(Template)]
+#[template(path = "images/who.html")]
+struct WhoPage<'a> {
+    visit: &'a Visit,
+    /// The image or digest, as the headline names it.
+    subject: String,
+    /// Set if the page is about one digest.
+    digest: Option<&'a str>,
+    answer: Pullers,
+    rows: Pager,
+    form: Form,
+    effects: Option<VerdictEffects>,
+}
+
+/// The URL of the page for an image or a digest.
+pub(super) fn address(group: u64, image: &str) -> String {
+    Fields::of("group", group).with("image", image).link(PATH)
+}
+
+fn group(visit: &Visit) -> GroupName {
+    GroupName::Id(visit.query.parsed("group").unwrap_or(visit.caller.group_id))
+}
+
+fn digest(visit: &Visit) -> Option<&str> {
+    visit
+        .query
+        .text("image")
+        .rsplit('@')
+        .next()
+        .filter(|text| text.starts_with("sha256:") || text.starts_with("sha512:"))
+}
+
+pub async fn show(visit: Visit) -> Result {
+    page(&visit, Form::default(), None).await
+}
+
+async fn page(visit: &Visit, form: Form, effects: Option<VerdictEffects>) -> Result {
+    let image = visit.query.text("image");
+    let query = PullersQuery { image: Some(image.to_owned()), group_id: Some(group(visit)), ..PullersQuery::default() };
+    if visit.query.has("csv") {
+        return visit
+            .download(v1::SHOW_PULLERS.fields(&PullersQuery { format: Some(UsageFormat::Csv), ..query }), "pulls.csv")
+            .await;
+    }
+    let answer = visit.api.call(v1::SHOW_PULLERS.fields(&query)).await?;
+    let digest = digest(visit);
+    let subject = if digest == Some(image) { short_id(image) } else { image.to_owned() };
+    let rows = Pager::page(PATH, &visit.query, "clients", answer.pullers.len());
+    visit.page(&subject.clone(), &WhoPage { visit, subject, digest, answer, rows, form, effects })
+}
+
+pub async fn change(visit: Visit) -> Result {
+    let digests = Vec::from_iter(digest(&visit).map(str::to_owned));
+    let mut change = VerdictChange {
+        reason: visit.form.optional("reason"),
+        all_groups: visit.form.has("all"),
+        ..VerdictChange::default()
+    };
+    match visit.form.text("change") {
+        "undo" => change.undo = digests,
+        "release" => change.release = vec![visit.query.text("image").to_owned()],
+        _ => change.recall = digests,
+    }
+    match visit.api.call(v1::CHANGE_VERDICTS.id(group(&visit)).fields(&change)).await {
+        Ok(effects) => page(&visit, Form::default(), Some(effects)).await,
+        Err(error) => page(&visit, Form::refused(&visit.form, error)?, None).await,
+    }
+}
+
+impl WhoPage<'_> {
+    fn is_recalled(&self) -> bool {
+        self.answer.verdict.as_ref().is_some_and(|verdict| verdict.kind == VerdictKind::Recalled)
+    }
+}

@@ -1,0 +1,186 @@
+//! Stores verdicts, and extends a recall to the manifests that belong with its digest.
+//!
+//! A recalled index takes its platforms with it, except those that an earlier image is or has too. A recalled platform takes
+//! each index that has it. These recalls are rows of their own, so that a pull decides by one lookup. They are written
+//! with the recall, or when a manifest is first seen.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use roadstead_proto::cache::entry::{ContentAccess, EntryRef};
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::outcome::Outcome;
+
+use super::size_limit::{self, configuration_size};
+use crate::read::related_manifests::Related;
+use crate::rows::{Rows, RowsError, load, load_all, store};
+use crate::table::{self, Table};
+use crate::{ApplyError, Context};
+
+/// Verdicts by their keys.
+type NewRows = BTreeMap<Vec<u8>, Verdict>;
+
+pub(crate) fn change(
+    context: &mut Context<'_>,
+    group: Option<GroupId>,
+    add: &[Verdict],
+    remove: &[Digest],
+) -> Result<Outcome, ApplyError> {
+    group.map(|group| context.group(group)).transpose()?;
+    let add: Vec<_> = add.iter().map(|one| Verdict { group, at: context.counters.now, ..one.clone() }).collect();
+    let recalls = || add.iter().filter(|one| one.kind == VerdictKind::Recalled);
+    let mut extension = Extension::new(context.rows, group, recalls().map(|one| one.digest).collect())?;
+    for recall in recalls() {
+        extension.extend(recall, None)?;
+    }
+    let remove: BTreeSet<_> = remove.iter().collect();
+    let is_removed = |one: &Verdict| {
+        one.group == group && one.cause.iter().chain([&one.digest]).any(|digest| remove.contains(digest))
+    };
+    let mut new = NewRows::new();
+    for (key, verdict) in add.iter().map(|one| (table::verdict_key(one), one.clone())).chain(extension.caused) {
+        // A repeated recall keeps its first time, and a withdrawal does not replace a release.
+        if verdict.kind == VerdictKind::Released
+            || is_removed(&verdict)
+            || !context.rows.contains(Table::Verdicts, &key)?
+        {
+            new.insert(key, verdict);
+        }
+    }
+    size_limit::check_growth(context, group, new.values().map(size_limit::length).sum())?;
+    if !remove.is_empty() {
+        remove_if(context, is_removed)?;
+    }
+    new.iter().try_for_each(|(key, verdict)| store(context.rows, Table::Verdicts, key, verdict))?;
+    context.configuration_changed();
+    Ok(Outcome::Done)
+}
+
+pub(super) fn remove_if(context: &mut Context<'_>, selects: impl Fn(&Verdict) -> bool) -> Result<(), RowsError> {
+    let all: Vec<Verdict> = load_all(context.rows, Table::Verdicts, &[])?;
+    all.iter()
+        .filter(|one| selects(one))
+        .try_for_each(|one| context.rows.delete(Table::Verdicts, &table::verdict_key(one)))
+}
+
+/// The verdicts of all groups that keep a digest from being served.
+pub(crate) fn blocking(rows: &dyn Rows, digest: &Digest) -> Result<Vec<Verdict>, RowsError> {
+    let all: Vec<Verdict> = load_all(rows, Table::Verdicts, &table::digest_prefix(digest))?;
+    Ok(all.into_iter().filter(|one| one.kind != VerdictKind::Released).collect())
+}
+
+/// Extends the recalls of a manifest that has just been cached, and those of its platforms.
+///
+/// Any publisher can cause this, so the new rows must fit into half of the configuration. An index that is left out is
+/// served, but its recalled platform is not.
+pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, digest: Digest) -> Result<(), RowsError> {
+    let mut by_group = BTreeMap::<_, Vec<_>>::new();
+    for digest in Related::platforms(context.rows, manifest, &digest)?.into_iter().chain([digest]) {
+        for recall in blocking(context.rows, &digest)?.into_iter().filter(|one| one.kind == VerdictKind::Recalled) {
+            by_group.entry(recall.group).or_default().push(recall);
+        }
+    }
+    for (group, recalls) in by_group {
+        let mut extension = Extension::new(context.rows, group, BTreeSet::new())?;
+        if !extension.related.is_visible(manifest) {
+            continue;
+        }
+        for recall in &recalls {
+            extension.extend(recall, Some(manifest))?;
+        }
+        let Extension { caused, spared, .. } = extension;
+        let size = configuration_size(context.rows, group.unwrap_or(GroupId(0)))?;
+        let mut used = size.group.max(size.total * limits::CONFIGURATION_PER_GROUP / limits::CONFIGURATION_MAX);
+        let mut has_changed = !spared.is_empty();
+        spared.iter().try_for_each(|key| context.rows.delete(Table::Verdicts, key))?;
+        for (key, verdict) in caused {
+            if used < limits::CONFIGURATION_PER_GROUP / 2 && !context.rows.contains(Table::Verdicts, &key)? {
+                store(context.rows, Table::Verdicts, &key, &verdict)?;
+                used += size_limit::length(&verdict);
+                has_changed = true;
+            }
+        }
+        if has_changed {
+            context.configuration_changed();
+        }
+    }
+    Ok(())
+}
+
+/// Finds the recalls that follow from others, without writing them.
+struct Extension<'a> {
+    rows: &'a dyn Rows,
+    related: Related<'a>,
+    /// The digests that the command itself recalls.
+    recalled: BTreeSet<Digest>,
+    caused: NewRows,
+    /// The keys of recalled platforms that have turned out to belong to an earlier index.
+    spared: Vec<Vec<u8>>,
+}
+
+impl<'a> Extension<'a> {
+    fn new(rows: &'a dyn Rows, group: Option<GroupId>, recalled: BTreeSet<Digest>) -> Result<Self, RowsError> {
+        Ok(Self { rows, related: Related::new(rows, group)?, recalled, caused: NewRows::new(), spared: Vec::new() })
+    }
+
+    /// `seen` is a repository that has an index with the digest, even if the digest itself is not cached there.
+    fn extend(&mut self, recall: &Verdict, seen: Option<&EntryRef>) -> Result<(), RowsError> {
+        let cause = recall.cause.unwrap_or(recall.digest);
+        let own = [self.related.places(&recall.digest)?, Vec::from_iter(seen.cloned())].concat();
+        let mut digests = BTreeSet::from([recall.digest]);
+        // An index has the same platforms in all repositories.
+        if let Some(place) = own.first().filter(|_| recall.cause.is_none()) {
+            digests.extend(Related::platforms(self.rows, place, &cause)?);
+        }
+        for digest in digests {
+            let mut indexes = Vec::new();
+            let mut is_spared = false;
+            for place in self.related.places(&digest)?.iter().chain(&own) {
+                is_spared = is_spared || self.precedes_in_a_tag(place, digest, cause)? == Some(true);
+                for index in self.related.indexes(place, &digest)? {
+                    is_spared = is_spared || (digest != cause && self.is_earlier(recall, place, index, cause)?);
+                    indexes.push(index);
+                }
+            }
+            let row =
+                |digest| Verdict { digest, cause: Some(cause), author: String::new(), reason: None, ..recall.clone() };
+            if is_spared {
+                self.spared.extend(recall.cause.map(|_| table::verdict_key(recall)));
+            } else {
+                let rows = indexes.into_iter().chain([digest]).filter(|digest| *digest != cause).map(row);
+                self.caused.extend(rows.map(|row| (table::verdict_key(&row), row)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a tag has pointed to `digest` before `cause`. `None` if no tag has had both.
+    fn precedes_in_a_tag(&self, place: &EntryRef, digest: Digest, cause: Digest) -> Result<Option<bool>, RowsError> {
+        Ok(self.related.tags(place, &digest)?.iter().find_map(|tag| {
+            let seen_at = |digest| tag.history.iter().find(|seen| seen.digest == digest).map(|seen| seen.first_seen_at);
+            Some(seen_at(digest)? < seen_at(cause)?)
+        }))
+    }
+
+    /// Whether `index` at `place` is not recalled, and was seen before `cause`. The history of a tag outlasts an eviction.
+    fn is_earlier(&self, recall: &Verdict, place: &EntryRef, index: Digest, cause: Digest) -> Result<bool, RowsError> {
+        let holds_here =
+            |one: &Verdict| one.kind == VerdictKind::Recalled && one.group.is_none_or(|id| Some(id) == recall.group);
+        if index == cause || self.recalled.contains(&index) || blocking(self.rows, &index)?.iter().any(holds_here) {
+            return Ok(false);
+        }
+        if let Some(precedes) = self.precedes_in_a_tag(place, index, cause)? {
+            return Ok(precedes);
+        }
+        let cached_at = |place: &EntryRef, digest| {
+            let key = table::content_key(place.upstream, &place.repository, digest);
+            Ok::<_, RowsError>(
+                load(self.rows, Table::ContentAccess, &key)?.map(|row: ContentAccess| row.create_revision),
+            )
+        };
+        let Some(of_cause) = self.related.places(&cause)?.into_iter().next() else { return Ok(false) };
+        Ok(cached_at(place, &index)? < cached_at(&of_cause, &cause)?)
+    }
+}

@@ -1,0 +1,122 @@
+//! Finds which account has got which digest.
+//!
+//! The rows of a repository are adjacent. A search for a digest visits each repository of the group, which costs two
+//! lookups for each, and saves a second table.
+
+use std::collections::{BTreeSet, HashMap};
+
+use roadstead_proto::cache::entry::EntryRef;
+use roadstead_proto::configuration::registry::{Group, GroupId, UpstreamId};
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::Reference;
+use roadstead_proto::records::statistics::{Counts, PullersPage, PullersQuery, StatisticsRow};
+use roadstead_proto::wire::Record as _;
+
+use super::related_manifests::Related;
+use crate::records::pullers::count;
+use crate::resource_tables::load_resources;
+use crate::rows::{InvalidKey, Rows, RowsError, load_all};
+use crate::table::{self, Table, id_key};
+
+/// The most rows that a query returns. It reads at most ten times as many.
+const FOUND_MAX: usize = 50_000;
+/// With more digests than this, a query reads all rows of a repository instead of looking up each digest.
+const LOOKUPS_MAX: usize = 16;
+
+pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPage, RowsError> {
+    let mut page = PullersPage {
+        dropped_at: count(rows, query.group())?.dropped_at,
+        lost_gateways: load_all(rows, Table::LostGateways, &[])?,
+        ..PullersPage::default()
+    };
+    let related = Related::new(rows, query.group.map(GroupId))?;
+    let parse =
+        |digests: &[String]| -> BTreeSet<Digest> { digests.iter().filter_map(|digest| digest.parse().ok()).collect() };
+    let (named, mut others) = (parse(&query.digests), parse(&query.recalled_too));
+    // A runner that only checks a tag gets the digest of the index, and runs the platform.
+    for digest in &named {
+        for place in related.places(digest)? {
+            others.extend(related.indexes(&place, digest)?.into_iter().filter(|index| !named.contains(index)));
+        }
+    }
+    let mut with_others = BTreeSet::new();
+    for digest in &others {
+        with_others.extend(related.places(digest)?.iter().map(|place| place.repository.to_string()));
+    }
+    let mut room = 10 * FOUND_MAX;
+    for group in load_resources::<Group>(rows)?.iter().filter(|group| query.group.is_none_or(|id| id == group.id.0)) {
+        let mut is_in_team = HashMap::new();
+        let names = if query.repositories.is_empty() { repositories(rows, group)? } else { query.repositories.clone() };
+        for repository in names {
+            let mut found = read(rows, group, &repository, &named, &mut room)?;
+            if !others.is_empty() && (!found.is_empty() || with_others.contains(&repository)) {
+                found.extend(read(rows, group, &repository, &others, &mut room)?);
+            }
+            found.retain(|row| {
+                let is_member = || group.teams.of(&row.account) == query.team;
+                (row.counts().last_pulled_at >= query.from && row.counts().first_pulled_at < query.to)
+                    && (query.team.is_empty() || *is_in_team.entry(row.account.clone()).or_insert_with(is_member))
+            });
+            page.rows.extend(without_platforms(&related, &found)?);
+            if room == 0 || page.rows.len() > FOUND_MAX {
+                page.rows.truncate(FOUND_MAX);
+                return Ok(PullersPage { is_cut: true, ..page });
+            }
+        }
+    }
+    Ok(page)
+}
+
+/// The rows of a repository for some digests, or for all if there are none. Each row that is read takes one of `room`.
+fn read(
+    rows: &dyn Rows,
+    group: &Group,
+    repository: &str,
+    digests: &BTreeSet<Digest>,
+    room: &mut usize,
+) -> Result<Vec<StatisticsRow>, RowsError> {
+    let lookups =
+        if (1..=LOOKUPS_MAX).contains(&digests.len()) { digests.iter().map(Some).collect() } else { vec![None] };
+    let mut found = Vec::new();
+    for digest in lookups {
+        for (key, value) in
+            rows.scan(Table::Pullers, &table::puller_prefix(group.id.0, repository, digest), None, *room)?
+        {
+            *room -= 1;
+            let row = table::puller_of_key(&key).ok_or(InvalidKey(Table::Pullers))?;
+            if digests.is_empty() || row.digest.parse().is_ok_and(|digest| digests.contains(&digest)) {
+                found.push(StatisticsRow { counts: Some(Counts::decode(&value)?), ..row });
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// The repositories for which a group has rows.
+fn repositories(rows: &dyn Rows, group: &Group) -> Result<Vec<String>, RowsError> {
+    let mut all = Vec::new();
+    let mut after = None;
+    while let Some((key, _)) = rows.scan(Table::Pullers, &id_key(group.id.0), after.as_deref(), 1)?.pop() {
+        let repository = table::puller_of_key(&key).ok_or(InvalidKey(Table::Pullers))?.repository;
+        after = Some([table::puller_prefix(group.id.0, &repository, None), vec![u8::MAX]].concat());
+        all.push(repository);
+    }
+    Ok(all)
+}
+
+/// Leaves out the platforms that an account has got through an index among `found`, the rows of one repository.
+fn without_platforms(related: &Related<'_>, found: &[StatisticsRow]) -> Result<Vec<StatisticsRow>, RowsError> {
+    let pulled: BTreeSet<_> = found.iter().map(|row| (&row.digest, &row.account)).collect();
+    let mut kept = Vec::new();
+    for same in found.chunk_by(|one, other| (&one.digest, one.upstream) == (&other.digest, other.upstream)) {
+        let (Ok(repository), Ok(digest)) = (same[0].repository.parse(), same[0].digest.parse()) else { continue };
+        let place =
+            EntryRef { upstream: UpstreamId(same[0].upstream()), repository, reference: Reference::Digest(digest) };
+        let indexes: Vec<_> = related.indexes(&place, &digest)?.iter().map(Digest::to_string).collect();
+        let is_part = |row: &StatisticsRow| {
+            row.tag.is_empty() && indexes.iter().any(|index| pulled.contains(&(index, &row.account)))
+        };
+        kept.extend(same.iter().filter(|row| !is_part(row)).cloned());
+    }
+    Ok(kept)
+}

@@ -1,0 +1,125 @@
+//! Finds what belongs with a manifest: the repositories that have it, and its tags, platforms and indexes there.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
+use roadstead_proto::cache::entry::{EntryRef, TagEntry};
+use roadstead_proto::configuration::registry::{GroupId, Link, Registry, UpstreamId};
+use roadstead_proto::configuration::rule::UpstreamPolicy;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::Reference;
+use roadstead_proto::metadata::query::{ImagesView, TagView};
+use roadstead_proto::metadata::row::Children;
+
+use super::{references, upstream};
+use crate::resource_tables::load_resources;
+use crate::rows::{InvalidKey, Rows, RowsError, load, load_all};
+use crate::table::{self, Table};
+
+/// The most repositories of a manifest, and the most tags or indexes in each, that are read.
+const RELATED_MAX: usize = 200;
+/// The most rows of that kind that one command or query reads. After that, it finds nothing more.
+const READS_MAX: usize = 200_000;
+
+/// Reads related manifests for one group, or for all.
+pub(crate) struct Related<'a> {
+    rows: &'a dyn Rows,
+    /// The upstreams that the group uses. One of another group has the rules of its owner.
+    upstreams: BTreeMap<UpstreamId, Option<UpstreamPolicy>>,
+    reads_left: Cell<usize>,
+}
+
+/// The tags (`kind` is `t`) or the indexes (`d`) that lead to a manifest in the repository of `place`.
+pub(super) fn parents(
+    rows: &dyn Rows,
+    place: &EntryRef,
+    digest: &Digest,
+    kind: u8,
+    limit: usize,
+) -> Result<Vec<Reference>, RowsError> {
+    let key = table::content_key(place.upstream, &place.repository, digest);
+    let found = rows.scan(Table::Parents, &[&key[..], &[kind]].concat(), None, limit)?;
+    found.iter().map(|(row, _)| Ok(table::parent_of_key(row, key.len()).ok_or(InvalidKey(Table::Parents))?)).collect()
+}
+
+impl<'a> Related<'a> {
+    pub(crate) fn new(rows: &'a dyn Rows, group: Option<GroupId>) -> Result<Self, RowsError> {
+        let groups: BTreeMap<_, _> =
+            load_resources::<Registry>(rows)?.into_iter().map(|one| (one.id, one.group)).collect();
+        let mut upstreams = BTreeMap::new();
+        for link in load_resources::<Link>(rows)? {
+            if group.is_none() {
+                upstreams.insert(link.upstream, None);
+            } else if groups.get(&link.registry) == group.as_ref() {
+                let shared = upstream(rows, link.upstream)?.filter(|one| Some(one.group) != group);
+                upstreams.insert(link.upstream, shared.map(|one| one.settings.shared_policy()));
+            }
+        }
+        Ok(Self { rows, upstreams, reads_left: Cell::new(READS_MAX) })
+    }
+
+    fn limited<T>(&self, read: impl FnOnce(usize) -> Result<Vec<T>, RowsError>) -> Result<Vec<T>, RowsError> {
+        let left = self.reads_left.get();
+        let found = if left == 0 { Vec::new() } else { read(RELATED_MAX)? };
+        self.reads_left.set(left.saturating_sub(1 + found.len()));
+        Ok(found)
+    }
+
+    /// Whether the group can pull from the repository of `place`.
+    pub(crate) fn is_visible(&self, place: &EntryRef) -> bool {
+        let allows = |policy: &UpstreamPolicy| policy.decide(&place.repository, None).allowed;
+        self.upstreams.get(&place.upstream).is_some_and(|policy| policy.as_ref().is_none_or(allows))
+    }
+
+    /// The cache entries of a digest.
+    pub(crate) fn places(&self, digest: &Digest) -> Result<Vec<EntryRef>, RowsError> {
+        let all = self.limited(|limit| references(self.rows, digest, limit))?;
+        Ok(all.into_iter().filter(|place| self.is_visible(place)).collect())
+    }
+
+    pub(crate) fn indexes(&self, place: &EntryRef, digest: &Digest) -> Result<Vec<Digest>, RowsError> {
+        let all = self.limited(|limit| parents(self.rows, place, digest, b'd', limit))?;
+        Ok(all.iter().filter_map(Reference::digest).copied().collect())
+    }
+
+    pub(crate) fn tags(&self, place: &EntryRef, digest: &Digest) -> Result<Vec<TagView>, RowsError> {
+        let mut tags = Vec::new();
+        for tag in
+            self.limited(|limit| parents(self.rows, place, digest, b't', limit))?.iter().filter_map(Reference::tag)
+        {
+            let row: Option<TagEntry> =
+                load(self.rows, Table::Tags, &table::tag_key(place.upstream, &place.repository, tag))?;
+            let entry = EntryRef { reference: Reference::Tag(tag.clone()), ..place.clone() };
+            tags.extend(row.map(|row| TagView { entry, history: row.history }));
+        }
+        Ok(tags)
+    }
+
+    /// The manifests that an index names in the repository of `place`.
+    pub(crate) fn platforms(rows: &dyn Rows, place: &EntryRef, index: &Digest) -> Result<Vec<Digest>, RowsError> {
+        let children: Option<Children> =
+            load(rows, Table::Children, &table::content_key(place.upstream, &place.repository, index))?;
+        let parent = EntryRef { reference: Reference::Digest(*index), ..place.clone() };
+        let mut platforms = Vec::new();
+        for child in children.into_iter().flat_map(|Children(children)| children) {
+            if rows.contains(Table::Parents, &table::parent_key(&child, &parent))? {
+                platforms.push(child);
+            }
+        }
+        Ok(platforms)
+    }
+}
+
+pub fn images(rows: &dyn Rows, group: Option<GroupId>, digests: &[Digest]) -> Result<ImagesView, RowsError> {
+    let related = Related::new(rows, group)?;
+    let mut view = ImagesView { lost_gateways: load_all(rows, Table::LostGateways, &[])?, ..ImagesView::default() };
+    for digest in digests {
+        let places = related.places(digest)?;
+        view.uncached.extend(places.is_empty().then_some(digest));
+        for place in places {
+            view.platforms.extend(Related::platforms(rows, &place, digest)?);
+            view.tags.extend(related.tags(&place, digest)?);
+        }
+    }
+    Ok(view)
+}

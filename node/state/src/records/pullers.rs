@@ -1,0 +1,55 @@
+//! Records which account has got which digest, within a limit on rows.
+
+use roadstead_proto::configuration::team::ANONYMOUS;
+use roadstead_proto::limits;
+use roadstead_proto::records::statistics::{Counts, PullerCount, StatisticsRow};
+use roadstead_proto::time::Timestamp;
+use roadstead_proto::wire::Record as _;
+
+use crate::Context;
+use crate::rows::{Rows, RowsError, load, store};
+use crate::table::{self, Table};
+
+pub(crate) fn count(rows: &dyn Rows, group: u64) -> Result<PullerCount, RowsError> {
+    Ok(load(rows, Table::Pullers, &table::puller_count_key(group))?.unwrap_or_default())
+}
+
+fn change_count(context: &mut Context<'_>, group: u64, change: impl Fn(&mut PullerCount)) -> Result<(), RowsError> {
+    for group in [0, group] {
+        let mut count = count(context.rows, group)?;
+        change(&mut count);
+        store(context.rows, Table::Pullers, &table::puller_count_key(group), &count)?;
+    }
+    Ok(())
+}
+
+/// Adds a row of the series of digests. A group may add a row only while it has fewer than remain free.
+pub(super) fn record(context: &mut Context<'_>, group: u64, row: &StatisticsRow) -> Result<(), RowsError> {
+    let now = context.counters.now.0;
+    let dropped = |context| change_count(context, group, |count| count.dropped_at = now);
+    let Ok(digest) = row.digest.parse() else { return dropped(context) };
+    let key = table::puller_key(group, &digest, row);
+    let known: Option<Counts> = load(context.rows, Table::Pullers, &key)?;
+    if known.is_none() {
+        let free = limits::PULLER_ROWS_MAX.saturating_sub(count(context.rows, 0)?.rows);
+        // Anonymous clients can have any number of addresses, and must not displace the others.
+        if count(context.rows, group)?.rows >= if row.account.starts_with(ANONYMOUS) { free / 2 } else { free } {
+            return dropped(context);
+        }
+        change_count(context, group, |count| count.rows += 1)?;
+    }
+    let mut counts = known.unwrap_or_default();
+    counts.add(row.counts());
+    counts.last_pulled_at = counts.last_pulled_at.min(now);
+    store(context.rows, Table::Pullers, &key, &counts)
+}
+
+/// Whether the sweep removes a row. If so, it is no longer counted.
+pub(crate) fn expires(context: &mut Context<'_>, key: &[u8], value: &[u8], now: Timestamp) -> Result<bool, RowsError> {
+    let Some(row) = table::puller_of_key(key) else { return Ok(false) };
+    let has_expired = now.since(Timestamp(Counts::decode(value)?.last_pulled_at)) > limits::PULLERS_KEPT;
+    if has_expired {
+        change_count(context, row.group(), |count| count.rows = count.rows.saturating_sub(1))?;
+    }
+    Ok(has_expired)
+}

@@ -1,0 +1,97 @@
+use std::collections::BTreeSet;
+
+use roadstead_proto::limits;
+use roadstead_proto::text::counted;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::usage::TIME_MAX;
+use crate::{DigestVerdict, GroupName, Time, UsageFormat, csv};
+
+/// Asks who has got which digest.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct PullersQuery {
+    /// A digest, or an image as for `docker pull`. Without a tag, all tags. Default: all images.
+    #[schemars(length(max = limits::REQUEST_TARGET_MAX))]
+    pub image: Option<String>,
+    /// Filter by team.
+    #[schemars(length(max = limits::NAME_MAX))]
+    pub team: Option<String>,
+    /// Filter by group.
+    pub group_id: Option<GroupName>,
+    /// Leaves out clients whose last pull was before this time or day. Default: 90 days ago.
+    #[schemars(length(max = TIME_MAX))]
+    pub from: Option<String>,
+    /// Leaves out clients whose first pull was after this time or day.
+    #[schemars(length(max = TIME_MAX))]
+    pub to: Option<String>,
+    /// The format of the response. CSV has only the clients, and the header `X-Incomplete` if any may be missing.
+    pub format: Option<UsageFormat>,
+}
+
+/// Who has got which digest, at any gateway.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Pullers {
+    /// One sentence for each reason why the answer may be incomplete.
+    pub missing: Vec<String>,
+    /// The verdict on the digest, if the query names one.
+    pub verdict: Option<DigestVerdict>,
+    /// The clients, sorted by team.
+    pub pullers: Vec<Puller>,
+}
+
+/// The pulls of one digest by one client.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Puller {
+    /// The group of the registry.
+    pub group_id: u64,
+    /// The client's team.
+    pub team: String,
+    /// The project, token or address, such as `job:shop/web`, `token:ci` or `anonymous:10.0.0.7`.
+    pub principal: String,
+    /// The full name of the image.
+    pub name: String,
+    /// The tags by which the client has got the digest. Empty if it only asked for the digest.
+    pub tags: BTreeSet<String>,
+    /// The digest of the index, or of the manifest if the client got no index.
+    pub digest: String,
+    /// Whether that digest is recalled in the group.
+    pub is_recalled: bool,
+    /// When the client first got it.
+    pub first_at: Time,
+    /// When the client last got it.
+    pub last_at: Time,
+    /// How often. A client that only checked that its copy is current counts too.
+    pub pulls: u64,
+}
+
+impl Puller {
+    /// The full name with each of the tags.
+    pub fn tagged_names(&self) -> Vec<String> {
+        let tagged = self.tags.iter().map(|tag| format!("{}:{tag}", self.name));
+        tagged.chain(self.tags.is_empty().then(|| self.name.clone())).collect()
+    }
+}
+
+impl Pullers {
+    /// The numbers of clients and teams, such as `3 clients of 2 teams`.
+    pub fn summary(&self) -> String {
+        let distinct = |of: fn(&Puller) -> &str| {
+            BTreeSet::from_iter(self.pullers.iter().map(|one| (one.group_id, of(one)))).len() as u64
+        };
+        format!(
+            "{} of {}",
+            counted(distinct(|one| &one.principal), "client"),
+            counted(distinct(|one| &one.team), "team")
+        )
+    }
+
+    pub fn to_csv(&self) -> String {
+        let line = |Puller { group_id, team, principal, name, tags, digest, first_at, last_at, pulls, .. }: &Puller| {
+            let tags = Vec::from_iter(tags.iter().cloned()).join(" ");
+            csv::line(&[group_id, team, principal, name, &tags, digest, first_at, last_at, pulls])
+        };
+        "group_id,team,principal,name,tags,digest,first_at,last_at,pulls\r\n".to_owned()
+            + &self.pullers.iter().map(line).collect::<String>()
+    }
+}

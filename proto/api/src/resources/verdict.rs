@@ -1,0 +1,100 @@
+use roadstead_proto::configuration::verdict as domain;
+use roadstead_proto::limits;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{Pullers, Time};
+
+/// A statement about a digest that decides whether it is served.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DigestVerdict {
+    /// What the verdict says.
+    pub kind: VerdictKind,
+    /// The digest of a manifest.
+    pub digest: String,
+    /// The group in which the verdict holds; null for all groups.
+    pub group_id: Option<u64>,
+    /// The full name under which it holds; null for a recall, which holds under all names.
+    pub name: Option<String>,
+    /// The digest that was recalled, if this is one of its platforms, or an index with a recalled platform.
+    pub cause: Option<String>,
+    /// Who made the verdict; empty for a withdrawal, and if it has a `cause`.
+    pub author: String,
+    /// Why it was made.
+    pub reason: Option<String>,
+    /// When it was made.
+    pub at: Time,
+}
+
+names! {
+    /// What a verdict says about a digest.
+    VerdictKind from domain::VerdictKind {
+        /// A person has stopped it.
+        Recalled = "recalled",
+        /// A person lets it pass a cooldown.
+        Released = "released",
+        /// Its upstream deleted it during a cooldown, so it is not served.
+        Withdrawn = "withdrawn",
+    }
+}
+
+/// Adds and removes verdicts. The three lists may have 1000 digests together.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct VerdictChange {
+    /// Digests to recall. They need not have been seen yet.
+    #[serde(default)]
+    pub recall: Vec<String>,
+    /// Images to release from a cooldown, as `FULL NAME@DIGEST`.
+    #[serde(default)]
+    pub release: Vec<String>,
+    /// Digests whose verdicts are removed, with the recalls that they have caused.
+    #[serde(default)]
+    pub undo: Vec<String>,
+    /// Why; required for a recall. Clients see it.
+    #[schemars(length(max = limits::RULE_NOTE_MAX))]
+    pub reason: Option<String>,
+    /// Whether `recall` and `undo` are for all groups; needs the role admin.
+    #[serde(default)]
+    pub all_groups: bool,
+}
+
+/// The result of a change of verdicts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct VerdictEffects {
+    /// The platforms and indexes that were recalled with the given digests.
+    pub also_recalled: Vec<String>,
+    /// The platforms that are still served, because an earlier index has them too.
+    pub spared: Vec<String>,
+    /// The given digests that are not cached. Their platforms and indexes are recalled when they are first seen.
+    pub uncached: Vec<String>,
+    /// The tags that would otherwise get a recalled digest.
+    pub tags: Vec<TagFallback>,
+    /// The gateways that have not confirmed the change, and may still serve the digests.
+    pub unconfirmed_gateways: Vec<String>,
+    /// Who has got the recalled digests.
+    pub pulled: Pullers,
+}
+
+/// What a tag gets after a recall.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub struct TagFallback {
+    /// The full name with the tag.
+    pub image: String,
+    /// The digest that it gets now; null if pulls are refused.
+    pub digest: Option<String>,
+}
+
+impl From<&domain::Verdict> for DigestVerdict {
+    fn from(verdict: &domain::Verdict) -> Self {
+        Self {
+            kind: verdict.kind.into(),
+            digest: verdict.digest.to_string(),
+            group_id: verdict.group.map(|group| group.0),
+            name: verdict.name.clone(),
+            cause: verdict.cause.map(|digest| digest.to_string()),
+            author: verdict.author.clone(),
+            reason: verdict.reason.as_ref().map(ToString::to_string),
+            at: verdict.at.into(),
+        }
+    }
+}
