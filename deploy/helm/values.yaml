@@ -54,8 +54,8 @@ config:
 #   - {name: ci, upstreams: [docker-hub]}
 registries: []
 
-# The rules of groups, which are applied in the same way. For example:
-#   - {path: default, rules: [{effect: cooldown, image: "**", delay: 3d}]}
+# The rules and teams of groups, which are applied in the same way. For example:
+#   - {path: default, rules: [{effect: cooldown, image: "**", delay: 3d}], teams: {shop: ["acme/shop-*"]}}
 groups: []
 
 # Whether registries and upstreams that these values do not name are deleted, in the groups that they name.
