@@ -8,6 +8,7 @@ mod batch_sender;
 mod client_requests;
 mod entry_usage;
 mod pull_definition;
+pub mod pullers;
 mod store;
 
 pub(crate) use batch_sender::{BatchSender, Buffer, FLUSH_TIMEOUT};

@@ -3,7 +3,8 @@
 //! The rows of a repository are adjacent. A search for a digest visits each repository of the group, which costs two
 //! lookups for each, and saves a second table.
 
-use std::collections::{BTreeSet, HashMap};
+use std::cell::LazyCell;
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::registry::{Group, GroupId, UpstreamId};
@@ -57,7 +58,7 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
                 (row.counts().last_pulled_at >= query.from && row.counts().first_pulled_at < query.to)
                     && (query.team.is_empty() || *is_in_team.entry(row.account.clone()).or_insert_with(is_member))
             });
-            page.rows.extend(without_platforms(&related, &found)?);
+            page.rows.extend(without_platforms(&related, found)?);
             if room == 0 || page.rows.len() > FOUND_MAX {
                 page.rows.truncate(FOUND_MAX);
                 return Ok(PullersPage { is_cut: true, ..page });
@@ -105,18 +106,21 @@ fn repositories(rows: &dyn Rows, group: &Group) -> Result<Vec<String>, RowsError
 }
 
 /// Leaves out the platforms that an account has got through an index among `found`, the rows of one repository.
-fn without_platforms(related: &Related<'_>, found: &[StatisticsRow]) -> Result<Vec<StatisticsRow>, RowsError> {
-    let pulled: BTreeSet<_> = found.iter().map(|row| (&row.digest, &row.account)).collect();
-    let mut kept = Vec::new();
+fn without_platforms(related: &Related<'_>, mut found: Vec<StatisticsRow>) -> Result<Vec<StatisticsRow>, RowsError> {
+    let mut is_part = Vec::new();
+    let pulled = LazyCell::new(|| HashSet::<_>::from_iter(found.iter().map(|row| (&row.digest, &row.account))));
     for same in found.chunk_by(|one, other| (&one.digest, one.upstream) == (&other.digest, other.upstream)) {
-        let (Ok(repository), Ok(digest)) = (same[0].repository.parse(), same[0].digest.parse()) else { continue };
-        let place =
-            EntryRef { upstream: UpstreamId(same[0].upstream()), repository, reference: Reference::Digest(digest) };
-        let indexes: Vec<_> = related.indexes(&place, &digest)?.iter().map(Digest::to_string).collect();
-        let is_part = |row: &StatisticsRow| {
-            row.tag.is_empty() && indexes.iter().any(|index| pulled.contains(&(index, &row.account)))
-        };
-        kept.extend(same.iter().filter(|row| !is_part(row)).cloned());
+        let mut indexes = Vec::new();
+        if let (Ok(repository), Ok(digest)) = (same[0].repository.parse(), same[0].digest.parse()) {
+            let upstream = UpstreamId(same[0].upstream());
+            let place = EntryRef { upstream, repository, reference: Reference::Digest(digest) };
+            indexes.extend(related.indexes(&place, &digest)?.iter().map(Digest::to_string));
+        }
+        let has_index = |row: &StatisticsRow| indexes.iter().any(|index| pulled.contains(&(index, &row.account)));
+        is_part.extend(same.iter().map(|row| row.tag.is_empty() && has_index(row)));
     }
-    Ok(kept)
+    drop(pulled);
+    let mut is_part = is_part.into_iter();
+    found.retain(|_| is_part.next() == Some(false));
+    Ok(found)
 }

@@ -1,19 +1,20 @@
 //! Answers who has got a digest or an image, and says what the answer may lack.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use http::HeaderValue;
 use roadstead_api::{self as api, Puller, Pullers, UsageFormat, csv, v1};
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::rule::time_text;
 use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::limits;
-use roadstead_proto::records::statistics::{Counts, PullersPage, PullersQuery};
+use roadstead_proto::records::statistics::{PullersPage, PullersQuery};
 use roadstead_proto::time::Timestamp;
+use roadstead_records::statistics::pullers::{sum, to_json};
 
 use super::filters::span;
 use super::usage::INCOMPLETE;
@@ -48,12 +49,14 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply, ApiEr
         search.repositories = ends.chain(image.repository.official().map(|name| name.to_string())).collect();
     }
     let mut answer = pullers(&call, &configuration, digest.as_slice(), search).await?;
-    answer.pullers.retain(|one| image.as_ref().is_none_or(|image| is_of(image, one)));
+    if let Some(image) = &image {
+        answer.pullers.retain(is_of(image));
+    }
     let verdicts = verdicts(&configuration, group).filter(|one| Some(one.digest) == digest);
     answer.verdict =
         verdicts.min_by_key(|one| (one.kind != VerdictKind::Recalled, one.group, one.cause)).map(Into::into);
     if query.format != Some(UsageFormat::Csv) {
-        return Reply::json(&answer);
+        return Ok(Reply::new(to_json(&answer).map_err(ApiError::internal)?, "application/json"));
     }
     let incomplete = answer.missing.first().map(|_| (INCOMPLETE, HeaderValue::from_static("true")));
     Ok(Reply::new(answer.to_csv(), csv::MEDIA_TYPE).with(incomplete.into_iter().collect()))
@@ -79,13 +82,17 @@ pub(crate) fn parse_digest(field: &'static str, text: &str) -> Result<Digest, Ap
     })
 }
 
-fn is_of(image: &ImageReference, puller: &Puller) -> bool {
+fn is_of(image: &ImageReference) -> impl Fn(&Puller) -> bool {
     let name = image.name();
     // The search has only returned repositories that the name may mean.
-    let is_named = puller.name == name || (image.namespace.is_none() && puller.name.ends_with(&format!("/{name}")));
-    // The images of a deleted upstream have no host any more.
-    (is_named || puller.name == image.repository.as_str())
-        && image.reference.as_ref().and_then(Reference::tag).is_none_or(|tag| puller.tags.contains(tag.as_str()))
+    let end = image.namespace.is_none().then(|| format!("/{name}"));
+    let tag = image.reference.as_ref().and_then(Reference::tag);
+    move |puller| {
+        let is_named = puller.name == name || end.as_ref().is_some_and(|end| puller.name.ends_with(end));
+        // The images of a deleted upstream have no host any more.
+        (is_named || puller.name == image.repository.as_str())
+            && tag.is_none_or(|tag| puller.tags.contains(tag.as_str()))
+    }
 }
 
 /// The verdicts that hold in a group, or in any.
@@ -119,41 +126,7 @@ pub(crate) async fn pullers(
     };
     let until = digests.iter().map(recalled_at).max().unwrap_or(search.to);
     let missing = missing(call, &page, search.from, until);
-    let mut sums = BTreeMap::<_, (BTreeSet<String>, Counts)>::new();
-    for row in page.rows {
-        let group = GroupId(row.group());
-        let upstream = configuration.upstream(UpstreamId(row.upstream()));
-        let name =
-            upstream.map_or_else(|| row.repository.clone(), |upstream| upstream.full_name(group, &row.repository));
-        let counts = row.counts();
-        let (tags, sum) = sums.entry((group, row.account, name, row.digest)).or_default();
-        tags.extend(Some(row.tag).filter(|tag| !tag.is_empty()));
-        sum.add(counts);
-    }
-    let recalls = configuration.verdicts.iter().filter(|one| one.kind == VerdictKind::Recalled);
-    let recalls: BTreeSet<_> = recalls.map(|one| (one.digest, one.group)).collect();
-    let is_recalled = |digest, group| [None, Some(group)].iter().any(|scope| recalls.contains(&(digest, *scope)));
-    let mut teams = BTreeMap::new();
-    let puller =
-        |((group, principal, name, digest), (tags, counts)): ((GroupId, String, _, String), (_, Counts))| Puller {
-            group_id: group.0,
-            team: teams
-                .entry((group, principal.clone()))
-                .or_insert_with(|| configuration.team(group, &principal))
-                .clone(),
-            principal,
-            name,
-            tags,
-            is_recalled: digest.parse().is_ok_and(|digest: Digest| is_recalled(digest, group)),
-            digest,
-            first_at: Timestamp(counts.first_pulled_at).into(),
-            last_at: Timestamp(counts.last_pulled_at).into(),
-            // A pull is a HEAD, a GET, or one of each.
-            pulls: counts.pulls.max(counts.tag_lookups),
-        };
-    let mut pullers: Vec<_> = sums.into_iter().map(puller).collect();
-    pullers.sort_by(|one, other| (one.group_id, &one.team).cmp(&(other.group_id, &other.team)));
-    Ok(Pullers { missing, verdict: None, pullers })
+    Ok(Pullers { missing, verdict: None, pullers: sum(page.rows, configuration) })
 }
 
 /// The reasons why pulls between the times `from` and `until` may be missing.

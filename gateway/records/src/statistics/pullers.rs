@@ -1,0 +1,52 @@
+//! Turns the rows of the series of digests into the answer of `roadstead image who`. A popular image has tens of
+//! thousands of rows, so this is not in the crate of the API's handlers, which `cargo build --release` does not optimise.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+
+use roadstead_api::{Puller, Pullers, Time};
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::verdict::VerdictKind;
+use roadstead_proto::records::statistics::{Counts, StatisticsRow};
+use roadstead_proto::time::Timestamp;
+
+/// One entry for each client, full name and digest, sorted by team.
+pub fn sum(rows: Vec<StatisticsRow>, configuration: &Configuration) -> Vec<Puller> {
+    let mut names = HashMap::new();
+    let mut sums = BTreeMap::<_, (BTreeSet<String>, Counts)>::new();
+    for row in rows {
+        let (group, upstream, counts) = (GroupId(row.group()), UpstreamId(row.upstream()), row.counts());
+        let name: &String = names.entry((group, upstream, row.repository)).or_insert_with_key(|(_, _, repository)| {
+            configuration.upstream(upstream).map_or_else(|| repository.clone(), |one| one.full_name(group, repository))
+        });
+        let (tags, sum) = sums.entry((group, row.account, name.clone(), row.digest)).or_default();
+        tags.extend(Some(row.tag).filter(|tag| !tag.is_empty()));
+        sum.add(counts);
+    }
+    let recalls = configuration.verdicts.iter().filter(|one| one.kind == VerdictKind::Recalled);
+    let recalls: HashSet<_> = recalls.map(|one| (one.digest, one.group)).collect();
+    let is_recalled = |digest, group| [None, Some(group)].iter().any(|scope| recalls.contains(&(digest, *scope)));
+    let mut pullers: Vec<Puller> = Vec::new();
+    for ((group, principal, name, digest), (tags, counts)) in sums {
+        let same_client = pullers.last().filter(|last| (last.group_id, &last.principal) == (group.0, &principal));
+        pullers.push(Puller {
+            group_id: group.0,
+            team: same_client.map_or_else(|| configuration.team(group, &principal), |last| last.team.clone()),
+            principal,
+            name,
+            tags,
+            is_recalled: digest.parse().is_ok_and(|digest| is_recalled(digest, group)),
+            digest,
+            first_at: Time::from(Timestamp(counts.first_pulled_at)),
+            last_at: Time::from(Timestamp(counts.last_pulled_at)),
+            // A pull is a HEAD, a GET, or one of each.
+            pulls: counts.pulls.max(counts.tag_lookups),
+        });
+    }
+    pullers.sort_by(|one, other| (one.group_id, &one.team).cmp(&(other.group_id, &other.team)));
+    pullers
+}
+
+pub fn to_json(answer: &Pullers) -> serde_json::Result<Vec<u8>> {
+    serde_json::to_vec(answer)
+}
