@@ -2343,16 +2343,16 @@ pub struct DigestTagsQuery {
 pub struct DigestTags {
     #[prost(message, repeated, tag = "1")]
     pub tags: ::prost::alloc::vec::Vec<DigestTag>,
+    #[prost(uint64, tag = "2")]
+    pub served_at: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DigestTag {
     #[prost(string, optional, tag = "1")]
     pub tag: ::core::option::Option<::prost::alloc::string::String>,
-    #[prost(bytes = "vec", tag = "2")]
-    pub digest: ::prost::alloc::vec::Vec<u8>,
-    #[prost(uint64, tag = "3")]
-    pub first_seen_at: u64,
-    #[prost(bool, tag = "4")]
+    #[prost(message, optional, tag = "2")]
+    pub seen: ::core::option::Option<SeenDigest>,
+    #[prost(bool, tag = "3")]
     pub is_first: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -12,7 +12,7 @@ use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::oci::manifest;
 use roadstead_base::telemetry::steps;
 use roadstead_proto::cache::entry::EntryRef;
-use roadstead_proto::configuration::rule::{Choice, Held, ImageRules, Notice};
+use roadstead_proto::configuration::rule::{Choice, DigestChoice, Held, ImageRules, Notice, Refused};
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::image::tag_history::{DigestTags, SeenDigest};
 use roadstead_proto::metadata::query::Consistency;
@@ -79,13 +79,13 @@ fn is_judged_by_tag(tag: &Tag, resolved: &Resolved) -> bool {
 
 /// Decides about a manifest that is requested by digest or by a signature tag. Signatures are never held, unless the
 /// tag of an image leads to them. Those of cosign have the configuration of an image, and count only with their tag.
-fn check<'a>(rules: &'a ImageRules, resolved: &Resolved, tags: &DigestTags) -> Result<Option<&'a Notice>, Held<'a>> {
+fn check<'a>(rules: &'a ImageRules, resolved: &Resolved, tags: &DigestTags) -> Result<DigestChoice<'a>, Held<'a>> {
     let seen = SeenDigest::new(resolved.manifest.digest, resolved.manifest.created_at);
     let bytes = &resolved.manifest.bytes;
     let is_signature = tags.tags.iter().all(|one| one.tag.is_none())
         && manifest::is_statement(bytes)
         && !(tags.tags.is_empty() && manifest::may_run(bytes));
-    if is_signature { Ok(None) } else { rules.choose_digest(seen, tags) }
+    if is_signature { Ok(DigestChoice::Serve(None)) } else { rules.choose_digest(seen, tags) }
 }
 
 impl PinsAndCooldowns {
@@ -113,20 +113,21 @@ impl PinsAndCooldowns {
         if candidate.blocking(resolved.upstream, resolved.manifest.digest).is_some() {
             return None;
         }
-        let Some(rules) =
-            candidate.rules_at(resolved.upstream).filter(|rules| rules.may_hold(resolved.manifest.created_at))
-        else {
+        let Some(rules) = candidate.rules_at(resolved.upstream).filter(|rules| rules.has_cooldown()) else {
             return Some(Served::new(resolved, choice));
         };
-        if self.recorder.running.contains(&permit.entry(resolved.upstream, reference.clone())) {
+        let is_new = rules.may_hold(resolved.manifest.created_at);
+        if is_new && self.recorder.running.contains(&permit.entry(resolved.upstream, reference.clone())) {
             return None;
         }
         if reference.tag().is_some_and(|tag| is_judged_by_tag(tag, &resolved)) {
             return Some(Served::new(resolved, choice));
         }
         let manifest = permit.entry(resolved.upstream, Reference::Digest(resolved.manifest.digest));
-        let notice = check(rules, &resolved, &*self.history.tags(candidates, &manifest)?).ok()?.cloned();
-        Some(Served { notice, ..Served::new(resolved, None) })
+        match check(rules, &resolved, &*self.history.tags(candidates, &manifest)?) {
+            Ok(DigestChoice::Serve(notice)) => Some(Served { notice: notice.cloned(), ..Served::new(resolved, None) }),
+            _ => None,
+        }
     }
 
     /// Applies the rules and verdicts to `current`, the result of looking up [`Candidate::manifest`].
@@ -183,7 +184,7 @@ impl PinsAndCooldowns {
                 if let Some((choice, view)) = choice.zip(candidate.permit.registry().upstream(upstream))
                     && is_doubtful_first(candidates, Some(choice))
                     && let Some(previous) = Box::pin(self.history.previous(candidates, &entry, history)).await
-                    && !Box::pin(self.confirmations.confirm(&candidate.permit, view, tag, choice.digest)).await
+                    && !Box::pin(self.confirmations.confirm(&candidate.permit, view, Some(tag), choice.digest)).await
                     && previous
                         .permit
                         .registry()
@@ -203,7 +204,7 @@ impl PinsAndCooldowns {
             }
             _ => {
                 let manifest = EntryRef { reference: Reference::Digest(current.manifest.digest), ..entry };
-                let notice = Box::pin(self.check_digest(candidates, rules, &manifest, &current)).await?;
+                let notice = Box::pin(self.check_digest(candidates, candidate, rules, &manifest, &current)).await?;
                 Ok(Served { notice, ..Served::new(current, None) })
             }
         }
@@ -253,7 +254,7 @@ impl PinsAndCooldowns {
                 rules.choose(tag, &history, &unavailable).map_err(|why| Denial::of_choice(why, current.upstream))?;
             let Some(choice) = choice else { return Ok(Served::new(current, None)) };
             if let Some(view) = candidate.permit.registry().upstream(current.upstream).filter(|_| choice.is_unconfirmed)
-                && !self.confirmations.confirm(&candidate.permit, view, tag, choice.digest).await
+                && !self.confirmations.confirm(&candidate.permit, view, Some(tag), choice.digest).await
             {
                 trace::step(|| steps::held_is_unconfirmed(choice.digest));
                 unavailable.push(choice.digest);
@@ -279,27 +280,46 @@ impl PinsAndCooldowns {
         }
     }
 
-    /// Refuses a manifest that no tag could get yet.
+    /// Refuses a manifest that no tag could get.
     async fn check_digest(
         &self,
         candidates: &Candidates,
+        candidate: &Candidate,
         rules: &ImageRules,
         manifest: &EntryRef,
         resolved: &Resolved,
     ) -> Result<Option<Notice>, Denial> {
-        if !rules.may_hold(resolved.manifest.created_at) {
+        let view = candidate.permit.registry().upstream(resolved.upstream);
+        let Some(view) = view.filter(|_| rules.has_cooldown() && rules.blocking(resolved.manifest.digest).is_none())
+        else {
             return Ok(None);
-        }
-        let age = rules.now().since(resolved.manifest.created_at);
-        let read = |consistency| self.history.read_tags(candidates, manifest, age, consistency);
+        };
+        let cached_at = resolved.manifest.created_at;
+        let young_for = rules.may_hold(cached_at).then(|| rules.now().since(cached_at));
+        let read = |consistency| self.history.read_tags(candidates, manifest, young_for, consistency);
         let mut tags = match self.history.tags(candidates, manifest) {
             Some(tags) => tags,
             None => read(Consistency::Local).await.unwrap_or_default(),
         };
         // Another gateway may just have served a tag with this manifest.
-        if check(rules, resolved, &tags).is_err() {
+        if !matches!(check(rules, resolved, &tags), Ok(DigestChoice::Serve(_))) {
             tags = read(Consistency::Linearizable).await.unwrap_or(tags);
         }
-        Ok(check(rules, resolved, &tags).map_err(|held| Denial::of_cooldown(held, resolved.upstream))?.cloned())
+        let notice = match check(rules, resolved, &tags).map_err(|held| Denial::of_cooldown(held, resolved.upstream))? {
+            DigestChoice::Serve(notice) => notice.cloned(),
+            DigestChoice::Confirm { rule, tag, digest } => {
+                if !self.confirmations.confirm(&candidate.permit, view, tag.as_ref(), digest).await {
+                    return Err(Denial::of_choice(Refused::Unconfirmed(rule), resolved.upstream));
+                }
+                tags = Arc::new(DigestTags { served_at: rules.now(), ..DigestTags::clone(&tags) });
+                self.history.remember(candidates, manifest, Arc::clone(&tags));
+                None
+            }
+        };
+        // Otherwise each pull of an old manifest would wait for metadata that is unavailable.
+        if young_for.is_none() && self.history.tags(candidates, manifest).is_none() {
+            self.history.remember(candidates, manifest, tags);
+        }
+        Ok(notice)
     }
 }

@@ -42,7 +42,7 @@ pub struct Confirmations {
     /// How long a pull waits for the answer before it gets the older image.
     patience: Duration,
     unconfirmed: Remembered<Key, ()>,
-    running: SingleFlight<(Key, Tag), bool>,
+    running: SingleFlight<(Key, Option<Tag>), bool>,
 }
 
 impl Confirmations {
@@ -57,21 +57,21 @@ impl Confirmations {
         Self { client, meta, metadata, clock, patience, unconfirmed, running: SingleFlight::default() }
     }
 
-    /// Whether the upstream confirms in time that it has a digest from the history of `tag`. The answer is recorded.
+    /// Whether the upstream confirms in time that it has a digest. The answer is recorded in the history of `tag`.
     pub async fn confirm(
         self: &Arc<Self>,
         permit: &Permit,
         view: &Arc<UpstreamView>,
-        tag: &Tag,
+        tag: Option<&Tag>,
         digest: Digest,
     ) -> bool {
         let key = (permit.group(), permit.entry(view.upstream.id, Reference::Digest(digest)));
         if self.unconfirmed.get(&key).is_some() {
             return false;
         }
-        let (this, permit, view, asked) = (Arc::clone(self), permit.clone(), Arc::clone(view), tag.clone());
-        let ask = move || async move { this.ask(&permit, &view, &asked, digest).await };
-        let answer = tokio::time::timeout(self.patience, self.running.run((key.clone(), tag.clone()), ask)).await;
+        let (this, permit, view, asked) = (Arc::clone(self), permit.clone(), Arc::clone(view), tag.cloned());
+        let ask = move || async move { this.ask(&permit, &view, asked.as_ref(), digest).await };
+        let answer = tokio::time::timeout(self.patience, self.running.run((key.clone(), tag.cloned()), ask)).await;
         let is_confirmed = matches!(answer, Ok(Ok((true, _))));
         if !is_confirmed {
             self.unconfirmed.insert(key, (), limits::NOT_HERE_TTL);
@@ -79,7 +79,7 @@ impl Confirmations {
         is_confirmed
     }
 
-    async fn ask(&self, permit: &Permit, view: &Arc<UpstreamView>, tag: &Tag, digest: Digest) -> bool {
+    async fn ask(&self, permit: &Permit, view: &Arc<UpstreamView>, tag: Option<&Tag>, digest: Digest) -> bool {
         let (repository, deadline) = (permit.repository(), Deadline::of_one(permit.requester(), limits::LIST_TIMEOUT));
         let reference = Reference::Digest(digest);
         let answer = match manifest_requests::head(&self.client, view, repository, &reference, &deadline).await {
@@ -93,6 +93,7 @@ impl Confirmations {
         };
         let command = match answer {
             Ok(UpstreamAnswer::Here(_)) => {
+                let Some(tag) = tag else { return true };
                 self.metadata.tag(view, repository, tag).confirm(digest, self.clock.now());
                 Command::ConfirmDigest { tag: permit.entry(view.upstream.id, Reference::Tag(tag.clone())), digest }
             }

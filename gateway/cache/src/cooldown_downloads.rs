@@ -106,7 +106,7 @@ impl HeldImages {
         tokio::spawn(loop_detection::carried(async move {
             let _slots = (place, running.take(&permit.group()).await);
             if let Some((tag, digest)) = tag.as_ref().zip(abandoned) {
-                warm_up.pins_and_cooldowns.confirmations.confirm(&permit, &view, tag, digest).await;
+                warm_up.pins_and_cooldowns.confirmations.confirm(&permit, &view, Some(tag), digest).await;
                 return;
             }
             let platforms = platforms_in_use(&warm_up, &permit, &served).await;
@@ -114,7 +114,7 @@ impl HeldImages {
             // served.
             for digest in held.into_iter().rev() {
                 if let Some(tag) = tag.as_ref().filter(|_| is_stale || key.1 != Some(digest))
-                    && !warm_up.pins_and_cooldowns.confirmations.confirm(&permit, &view, tag, digest).await
+                    && !warm_up.pins_and_cooldowns.confirmations.confirm(&permit, &view, Some(tag), digest).await
                 {
                     continue;
                 }

@@ -100,18 +100,23 @@ impl CooldownHistory {
         self.digest_tags.get(&key(candidates, manifest))
     }
 
-    /// The tags that have pointed to a manifest at its host. `None` if the metadata is unavailable.
+    pub(crate) fn remember(&self, candidates: &Candidates, manifest: &EntryRef, tags: Arc<DigestTags>) {
+        self.digest_tags.insert(key(candidates, manifest), tags, VALIDITY);
+    }
+
+    /// The tags that have pointed to a manifest at its host. `None` if the metadata is unavailable. `age` is that of a
+    /// manifest which a cooldown may still hold.
     pub async fn read_tags(
         &self,
         candidates: &Candidates,
         manifest: &EntryRef,
-        age: Duration,
+        age: Option<Duration>,
         consistency: Consistency,
     ) -> Option<Arc<DigestTags>> {
         let digest = *manifest.reference.digest()?;
         let host = candidates.registry.hosts.get(&*candidates.registry.upstream(manifest.upstream)?.host)?;
         let upstreams = host.upstreams.iter().map(|view| view.upstream.id).collect();
-        let mut tags = self.query(upstreams, manifest, digest, consistency).await?.tags;
+        let DigestTags { mut tags, served_at } = self.query(upstreams, manifest, digest, consistency).await?;
         // The first digest of a tag is not the first one of its name if another upstream has served the name before.
         // Then only the history at that upstream can vouch for it.
         let mut previous = None;
@@ -129,8 +134,9 @@ impl CooldownHistory {
         }
         // A result without tags is cached only briefly, and never for longer than the manifest has been known. A tag
         // may be about to move to it.
-        let validity = if tags.iter().any(|one| one.tag.is_some()) { VALIDITY } else { limits::NOT_HERE_TTL.min(age) };
-        let tags = Arc::new(DigestTags { tags });
+        let age = age.filter(|_| tags.iter().all(|one| one.tag.is_none()));
+        let validity = age.map_or(VALIDITY, |age| limits::NOT_HERE_TTL.min(age));
+        let tags = Arc::new(DigestTags { tags, served_at });
         self.digest_tags.insert(key(candidates, manifest), Arc::clone(&tags), validity);
         Some(tags)
     }

@@ -39,6 +39,8 @@ pub struct TagHistory(Arc<[SeenDigest]>);
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DigestTags {
     pub tags: Vec<DigestTag>,
+    /// When a client last downloaded the manifest by its digest. Zero if none has.
+    pub served_at: Timestamp,
 }
 
 /// A tag that has pointed to a manifest, either directly or through an image index.
@@ -47,8 +49,7 @@ pub struct DigestTag {
     /// The tag. `None` for a signature tag, and if the manifest belongs to an image index that has never had a tag.
     /// For such an index, `first_seen_at` is when it was first downloaded.
     pub tag: Option<Tag>,
-    pub digest: Digest,
-    pub first_seen_at: Timestamp,
+    pub seen: SeenDigest,
     /// Whether this is the oldest digest in the tag's history.
     pub is_first: bool,
 }

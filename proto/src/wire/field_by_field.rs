@@ -120,8 +120,8 @@ field_by_field! {
     ImagesView { tags, platforms, lost_gateways, uncached }
     TagView { entry, history }
     DigestTagsQuery { upstreams, repository, digest }
-    DigestTags { tags }
-    DigestTag { tag, digest, first_seen_at, is_first }
+    DigestTags { tags, served_at }
+    DigestTag { tag, seen, is_first }
     Descriptor { digest, size, media_type, kind }
     Usage { downloads, downloaded_at }
     Touch { entry, group, downloads, downloaded_at }

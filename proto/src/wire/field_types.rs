@@ -36,7 +36,7 @@ use crate::image::media_type::MediaType;
 use crate::image::name::{Reference, RepositoryName, Tag};
 use crate::image::namespace::Namespace;
 use crate::image::pattern::Pattern;
-use crate::image::tag_history::TagHistory;
+use crate::image::tag_history::{SeenDigest, TagHistory};
 use crate::metadata::fleet::Report;
 use crate::metadata::query::Consistency;
 use crate::metadata::row::EntryCount;
@@ -231,7 +231,8 @@ macro_rules! required_messages {
 
 required_messages! {
     BlobLocation, ClaimRuleSettings, CleanupSettings, ContentAccess, EntryCount, EntryRef, LeaseKey, ProviderSettings,
-    Reference, Report, Route, SealedSecret, StoreUsage, StoredObject, TagEntry, Token, UpstreamSettings, Usage
+    Reference, Report, Route, SealedSecret, SeenDigest, StoreUsage, StoredObject, TagEntry, Token, UpstreamSettings,
+    Usage
 }
 
 impl<R: Record> WireField<R::Message> for R {

@@ -259,10 +259,9 @@ impl RuledPull {
     /// Whether the outcome is the expected one for some time within the tolerance.
     pub fn is_as_promised(&self, tolerance: Seconds) -> bool {
         let times = [self.began - tolerance, self.began, self.ended, self.ended + tolerance];
-        // In an outage, a tag keeps the last image that a pull before the outage had confirmed.
-        let earlier = (0..=ROUNDS * 2)
-            .map(|step| self.began - step as Seconds * ROUND / 2.0)
-            .filter(|_| self.is_in_outage && self.digest.is_none());
+        // In an outage, only the images are served that a pull before the outage had confirmed.
+        let earlier =
+            (0..=ROUNDS * 2).map(|step| self.began - step as Seconds * ROUND / 2.0).filter(|_| self.is_in_outage);
         let confirmed: Vec<_> = earlier.chain([Seconds::INFINITY]).collect();
         let is_expected = |at| {
             times

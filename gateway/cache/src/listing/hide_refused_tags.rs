@@ -7,7 +7,7 @@ use std::sync::Arc;
 use roadstead_access::authorization::Candidate;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::name::RepositoryName;
-use roadstead_proto::image::tag_history::{DigestTags, SeenDigest};
+use roadstead_proto::image::tag_history::DigestTags;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::query::{Consistency, DigestTagsQuery};
 
@@ -35,7 +35,7 @@ impl Lister {
             None
         };
         for digests in newest.iter().flat_map(|newest| newest.tags.chunk_by(|one, other| one.tag == other.tag)) {
-            let history: Vec<_> = digests.iter().map(|one| SeenDigest::new(one.digest, one.first_seen_at)).collect();
+            let history: Vec<_> = digests.iter().map(|one| one.seen).collect();
             refused.extend(digests[0].tag.as_ref().filter(|tag| rules.choose(tag, &history, &[]).is_err()));
         }
         let tags = list.tags.iter().filter(|tag| !refused.contains(tag)).cloned().collect();

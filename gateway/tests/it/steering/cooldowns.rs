@@ -46,8 +46,8 @@ async fn over_weeks_of_nightly_images_no_pull_fails_and_only_the_first_is_young(
         let is_confirmed = |earlier: u64| !outage.contains(&night) || earlier + 3 < outage.start;
         let newest = seen.iter().copied().rfind(|earlier| is_served(*earlier) && is_confirmed(*earlier));
         assert_eq!(pulled, image(newest.unwrap()).digest(), "night {night}");
-        let images: Vec<_> =
-            seen.iter().map(|earlier| (image(*earlier), if is_served(*earlier) { 200 } else { 403 })).collect();
+        let status = |earlier: u64| if is_served(earlier) && is_confirmed(earlier) { 200 } else { 403 };
+        let images: Vec<_> = seen.iter().map(|earlier| (image(*earlier), status(*earlier))).collect();
         let manifests =
             images.iter().flat_map(|(image, status)| [(image.digest(), status), (image.images()[0].digest(), status)]);
         let check = async |(digest, status): (&str, &u16)| {

@@ -3,7 +3,7 @@
 use roadstead_synthetic::registry::Fault;
 
 use super::cooldowns::with_held_image;
-use super::{SHOP, VERDICTS, image};
+use super::{SHOP, VERDICTS, image, with_one_upstream};
 use crate::management_api::ManagementWorld;
 use crate::support::world::eventually;
 
@@ -77,4 +77,31 @@ async fn a_held_image_is_withdrawn_if_the_upstream_deletes_it_and_rolls_the_tag_
     until_withdrawn(&office).await;
     office.wait_days(3).await;
     assert_eq!(office.by_digest(image(2).digest()).await.status, 403);
+}
+
+#[tokio::test]
+async fn a_deleted_image_is_not_served_by_digest_although_no_client_has_pulled_its_tag_since() {
+    let office = with_held_image().await;
+    office.world.upstream().remove("app", image(2).digest());
+    office.wait_days(4).await;
+    assert_eq!(office.by_digest(image(2).images()[0].digest()).await.status, 403);
+    assert_eq!(office.by_digest(image(2).digest()).await.status, 403);
+    until_withdrawn(&office).await;
+}
+
+#[tokio::test]
+async fn a_digest_without_a_tag_is_confirmed_once_after_a_strict_cooldown() {
+    let office = with_one_upstream().await;
+    office.add_rule("cooldown ** 3d strict").await;
+    let [kept, deleted] = [1, 2].map(image);
+    for (tag, image) in [("1", &kept), ("2", &deleted)] {
+        office.world.upstream().push("app", tag, image);
+        assert_eq!(office.by_digest(image.digest()).await.status, 403);
+    }
+    office.world.upstream().remove("app", deleted.digest());
+    office.wait_days(4).await;
+    assert_eq!(office.by_digest(deleted.digest()).await.status, 403);
+    assert_eq!(office.by_digest(kept.digest()).await.status, 200);
+    office.world.upstream().set_faults([Fault::status(503, "UNAVAILABLE")]);
+    assert_eq!(office.by_digest(kept.digest()).await.status, 200);
 }

@@ -7,11 +7,13 @@ use roadstead_proto::cache::entry::{ContentAccess, EntryRef, TagEntry};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
-use roadstead_proto::image::tag_history::{DigestTag, DigestTags};
+use roadstead_proto::image::tag_history::{DigestTag, DigestTags, SeenDigest};
 use roadstead_proto::metadata::query::DigestTagsQuery;
+use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record as _;
 
 use super::related_manifests::parents;
+use super::single::usage;
 use crate::rows::{InvalidKey, Rows, RowsError, load};
 use crate::table::{self, Table};
 
@@ -25,12 +27,14 @@ const SCANNED_MAX: usize = 5000;
 pub fn digest_tags(rows: &dyn Rows, query: &DigestTagsQuery) -> Result<DigestTags, RowsError> {
     let repository = &query.repository;
     let mut tags = Vec::new();
+    let mut served_at = Timestamp(0);
     for &upstream in &query.upstreams {
         let Some(digest) = query.digest else {
             tags.extend(newest_tags(rows, upstream, repository)?);
             continue;
         };
         let place = EntryRef { upstream, repository: repository.clone(), reference: Reference::Digest(digest) };
+        served_at = served_at.max(usage(rows, &place)?.map(|usage| usage.downloaded_at).unwrap_or_default());
         let parents = |digest: &Digest, kind, limit| parents(rows, &place, digest, kind, limit);
         let indexes = parents(&digest, b'd', INDEXES_MAX)?;
         for manifest in [&digest].into_iter().chain(indexes.iter().filter_map(Reference::digest)) {
@@ -38,16 +42,18 @@ pub fn digest_tags(rows: &dyn Rows, query: &DigestTagsQuery) -> Result<DigestTag
             let names = parents(manifest, b't', room)?;
             for tag in names.iter().filter_map(Reference::tag) {
                 let entry: Option<TagEntry> = load(rows, Table::Tags, &table::tag_key(upstream, repository, tag))?;
-                tags.extend(entry.iter().flat_map(|entry| history(tag, entry)).find(|seen| seen.digest == *manifest));
+                tags.extend(
+                    entry.iter().flat_map(|entry| history(tag, entry)).find(|one| one.seen.digest == *manifest),
+                );
             }
             if names.is_empty() && *manifest != digest {
                 let key = table::content_key(upstream, repository, manifest);
                 let Some(ContentAccess { created_at, .. }) = load(rows, Table::ContentAccess, &key)? else { continue };
-                tags.push(DigestTag { tag: None, digest: *manifest, first_seen_at: created_at, is_first: true });
+                tags.push(DigestTag { tag: None, seen: SeenDigest::new(*manifest, created_at), is_first: true });
             }
         }
     }
-    Ok(DigestTags { tags })
+    Ok(DigestTags { tags, served_at })
 }
 
 /// The digests that a tag has pointed to, the current one first.
@@ -55,8 +61,7 @@ fn history<'a>(tag: &'a Tag, entry: &'a TagEntry) -> impl Iterator<Item = Digest
     let earliest = entry.history.iter().rev().min_by_key(|seen| seen.first_seen_at);
     entry.history.iter().map(move |seen| DigestTag {
         tag: tag.subject().is_none().then(|| tag.clone()),
-        digest: seen.digest,
-        first_seen_at: seen.first_seen_at,
+        seen: *seen,
         is_first: earliest == Some(seen),
     })
 }

@@ -22,7 +22,7 @@ fn tagged_as(world: &World, upstream: UpstreamId, manifest: &[u8]) -> Vec<Digest
     let digest = Some(Digest::sha256(manifest));
     let query = DigestTagsQuery { upstreams: vec![upstream], repository: "app".parse().unwrap(), digest };
     let found = read::digest_tags(&world.rows, &query).unwrap().tags;
-    found.iter().filter(|one| one.tag.is_some()).map(|one| one.digest).collect()
+    found.iter().filter(|one| one.tag.is_some()).map(|one| one.seen.digest).collect()
 }
 
 #[test]

@@ -37,6 +37,6 @@ pub use definition::{Effect, Rule, RuleFields, RulesError};
 pub use group_rules::{GroupRule, GroupRules, Notice, at_hub};
 pub use matching_rules::{ClientRules, ImageRules};
 pub use patterns::{ImagePattern, OwnedImages, OwnedImagesError, TagPattern};
-pub use pins_and_cooldowns::{Choice, Held, Pin, Refused};
+pub use pins_and_cooldowns::{Choice, DigestChoice, Held, Pin, Refused};
 pub use text::{RuleTextError, duration_text, time_text};
 pub use upstream_policy::{RuleVerdict, Rules, UpstreamPolicy};

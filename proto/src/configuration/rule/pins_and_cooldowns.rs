@@ -39,6 +39,15 @@ pub struct Choice<'a> {
     pub is_unconfirmed_first: bool,
 }
 
+/// The decision about a request by digest that no cooldown holds any more.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DigestChoice<'a> {
+    /// The manifest is served, with a warning if it is too new.
+    Serve(Option<&'a Notice>),
+    /// The manifest is served once the upstream confirms that it still has `digest`: the manifest itself, or its index.
+    Confirm { rule: &'a GroupRule, tag: Option<Tag>, digest: Digest },
+}
+
 /// Why a tag gets no digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refused<'a> {
@@ -189,46 +198,48 @@ impl ImageRules {
         self.is_released(digest) || self.pins().any(|one| one.rule.digest == Some(digest))
     }
 
-    /// Whether a manifest that was cached at `cached_at` may still be too new for a `cooldown` rule, which requires a
-    /// minimum age. This is a cheap first check. If it returns `true`, [`ImageRules::choose_digest`] makes the
-    /// decision.
+    /// Whether a manifest that was cached at `cached_at` may still be too new for a cooldown.
     pub fn may_hold(&self, cached_at: Timestamp) -> bool {
         self.in_force(Effect::Cooldown).any(|one| one.rule.delay > Some(self.now().since(cached_at)))
     }
 
-    /// Checks a request for a manifest by digest against the `cooldown` rules, which require a minimum age. The request
-    /// is allowed if a pull by tag could get the same manifest, directly or through an index. Returns a warning for the
-    /// client if the manifest is allowed despite being too new.
+    /// Checks a request for a manifest by digest against the cooldowns. The request is allowed if a pull by tag could get
+    /// the same manifest, directly or through an index.
     ///
     /// # Errors
     /// If a cooldown holds the manifest back.
-    pub fn choose_digest(&self, manifest: SeenDigest, known: &DigestTags) -> Result<Option<&Notice>, Held<'_>> {
+    pub fn choose_digest(&self, manifest: SeenDigest, known: &DigestTags) -> Result<DigestChoice<'_>, Held<'_>> {
+        const SERVE: DigestChoice<'static> = DigestChoice::Serve(None);
         if self.is_exempt(manifest.digest) {
-            return Ok(None);
+            return Ok(SERVE);
         }
         let tagged = known.tags.iter().map(|one| {
-            let first_seen_at = one.first_seen_at.min(manifest.first_seen_at);
-            (one.tag.as_ref(), SeenDigest::new(one.digest, first_seen_at), one.is_first)
+            let first_seen_at = one.seen.first_seen_at.min(manifest.first_seen_at);
+            (one.tag.as_ref(), SeenDigest { first_seen_at, ..one.seen }, one.is_first)
         });
         let untagged = known.tags.is_empty().then_some((None, manifest, true));
-        let mut notice = None;
+        let mut choice = None;
         let mut held: Option<Held<'_>> = None;
         for (tag, seen, is_first) in tagged.chain(untagged) {
-            let Some(rule) = self.deciding(Effect::Cooldown, tag, self.now()) else { return Ok(None) };
-            let Some(until) = self.end_of_hold(rule, &seen) else { return Ok(None) };
-            if self.is_exempt(seen.digest) {
-                return Ok(None);
-            } else if is_first && !rule.rule.strict {
-                // Any client can fetch an index without a tag, so such an index does not outvote a tag.
-                if tag.is_none() && known.tags.iter().any(|one| one.tag.is_some()) {
-                    continue;
+            let Some(rule) = self.deciding(Effect::Cooldown, tag, self.now()) else { return Ok(SERVE) };
+            let Some(until) = self.hold(rule, &seen).filter(|_| !self.is_exempt(seen.digest)) else { return Ok(SERVE) };
+            let is_never_held = is_first && !rule.rule.strict;
+            if until <= self.now() {
+                // A manifest that was served after its cooldown has been confirmed before.
+                if is_never_held || until <= seen.last_seen_at.max(known.served_at) {
+                    return Ok(SERVE);
                 }
-                notice = Some(&rule.notice);
+                choice.get_or_insert(DigestChoice::Confirm { rule, tag: tag.cloned(), digest: seen.digest });
+            } else if is_never_held {
+                // Any client can fetch an index without a tag, so such an index does not outvote a tag.
+                if tag.is_some() || known.tags.iter().all(|one| one.tag.is_none()) {
+                    choice = Some(DigestChoice::Serve(Some(&rule.notice)));
+                }
             } else if held.is_none_or(|held| until < held.until) {
                 held = Some(Held { rule, until });
             }
         }
-        held.filter(|_| notice.is_none()).map_or(Ok(notice), Err)
+        choice.map(Ok).or(held.map(Err)).unwrap_or(Ok(SERVE))
     }
 
     /// Whether the rules may protect any digest of the repository from eviction (see [`ImageRules::kept_digests`]).

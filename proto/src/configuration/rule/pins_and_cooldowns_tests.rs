@@ -151,13 +151,14 @@ fn a_platform_is_held_only_if_all_of_its_indexes_are() {
         (&["cooldown a.io/b:1 3d"], &[("1", 1, false), ("2", 1, false)], Ok(false)),
         (&["cooldown a.io/b 3d", "released 1"], &[("1", 1, false)], Ok(false)),
     ] {
-        let tag_of = |&(text, days, is_first): &(&str, u32, bool)| {
-            let SeenDigest { digest, first_seen_at, .. } = seen(days);
-            DigestTag { tag: text.parse().ok(), digest, first_seen_at, is_first }
+        let tag_of = |&(text, days, is_first): &(&str, u32, bool)| DigestTag {
+            tag: text.parse().ok(),
+            seen: seen(days),
+            is_first,
         };
-        let known = DigestTags { tags: tags.iter().map(tag_of).collect() };
+        let known = DigestTags { tags: tags.iter().map(tag_of).collect(), served_at: TODAY.start() };
         let rules = rules_of(texts, "a.io/b");
-        let chosen = rules.choose_digest(seen(0), &known).map(|notice| notice.is_some());
+        let chosen = rules.choose_digest(seen(0), &known).map(|choice| choice != DigestChoice::Serve(None));
         assert_eq!(chosen.map_err(|held| Day::of(held.until).0 - TODAY.0), expected, "{texts:?} {tags:?}");
     }
 }

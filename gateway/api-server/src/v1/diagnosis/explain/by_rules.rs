@@ -5,7 +5,7 @@ use roadstead_access::authorization::{Candidate, Denial};
 use roadstead_api::{DecidingRule, Rule, RuleOutcome, TagDigest};
 use roadstead_base::telemetry::steps;
 use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::configuration::rule::{Effect, time_text};
+use roadstead_proto::configuration::rule::{DigestChoice, Effect, time_text};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::image::tag_history::{DigestTags, SeenDigest};
@@ -72,17 +72,17 @@ impl ByRules {
         manifest: SeenDigest,
         tags: Option<&DigestTags>,
     ) -> Self {
-        let chosen = candidate
-            .rules_at(upstream)
-            .zip(tags)
-            .map_or(Ok(None), |(rules, tags)| rules.choose_digest(manifest, tags));
-        let notice = candidate.notice(upstream, chosen.ok().flatten());
-        Self {
-            outcome: RuleOutcome { warning: notice.map(|notice| notice.text().to_owned()), ..RuleOutcome::default() },
-            denial: candidate
-                .blocking(upstream, manifest.digest)
-                .or(chosen.err().map(|held| Denial::of_cooldown(held, upstream))),
-            ..Self::default()
+        let chosen = candidate.rules_at(upstream).zip(tags).map(|(rules, tags)| rules.choose_digest(manifest, tags));
+        let mut explained = Self { denial: candidate.blocking(upstream, manifest.digest), ..Self::default() };
+        let mut warning = None;
+        match chosen.unwrap_or(Ok(DigestChoice::Serve(None))) {
+            Ok(DigestChoice::Serve(notice)) => warning = notice,
+            Ok(DigestChoice::Confirm { digest, .. }) => {
+                explained.steps.push(Step::new(format!("It is served only if the upstream still has {digest}.")));
+            }
+            Err(held) => explained.denial = explained.denial.or(Some(Denial::of_cooldown(held, upstream))),
         }
+        explained.outcome.warning = candidate.notice(upstream, warning).map(|notice| notice.text().to_owned());
+        explained
     }
 }

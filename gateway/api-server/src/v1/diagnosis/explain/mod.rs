@@ -18,6 +18,7 @@ use roadstead_cache::resolve::PullForecast;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::cache::entry::{ContentAccess, EntryRef, Freshness, TagEntry};
 use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::rule::ImageRules;
 use roadstead_proto::configuration::team::ANONYMOUS;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::configuration::upstream::Upstream;
@@ -268,10 +269,11 @@ async fn find<'a>(
         let now = call.now();
         if let Some((upstream, first_seen_at)) = cached.next().or(source.zip(Some(now))) {
             let mut tags = None;
-            if hidden.is_empty() && candidate.rules_at(upstream).is_some_and(|rules| rules.may_hold(first_seen_at)) {
+            if hidden.is_empty() && candidate.rules_at(upstream).is_some_and(ImageRules::has_cooldown) {
                 let history = &call.services.pins_and_cooldowns.history;
-                tags =
-                    history.read_tags(candidates, &entry(upstream), now.since(first_seen_at), Consistency::Local).await;
+                tags = history
+                    .read_tags(candidates, &entry(upstream), Some(now.since(first_seen_at)), Consistency::Local)
+                    .await;
             }
             by_rules =
                 ByRules::of_digest(candidate, upstream, SeenDigest::new(*digest, first_seen_at), tags.as_deref());
