@@ -69,6 +69,16 @@ x-gateway-environment: &gateway-environment
   # Only the gateways reach the S3 server: see the network `storage`.
   S3_SECRET_ACCESS_KEY: &s3-key "0000000000000000000000000000000000000000000000000000000000000000"
 
+# Each worker has a folder in `checks`, with its token and the files of its program: see docs/guides/checks.md.
+x-worker: &worker
+  <<: *roadstead
+  image: ${ROADSTEAD_WORKER_IMAGE:-roadstead-worker}
+  build: { context: ., dockerfile: worker.Dockerfile }
+  profiles: [checks]
+  restart: unless-stopped
+  environment: { ROADSTEAD_URL: "http://gateway-1:8080", HOME: /tmp }
+  tmpfs: [/tmp]
+
 services:
   # The certificates and secrets are created once, in volumes. This image has a shell and openssl.
   secrets:
@@ -150,6 +160,17 @@ services:
     volumes:
       - ./compose/haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro
       - certificate:/certificate:ro
+
+  signed:
+    <<: *worker
+    command: check run signed --token-file /check/token -- cosign verify --allow-http-registry --key /check/vendor.pub {image}
+    volumes: ["./checks/signed:/check:ro"]
+  scanned:
+    <<: *worker
+    command: >-
+      check run scanned --token-file /check/token --findings sarif
+      -- trivy image --insecure --format sarif --exit-code 1 --severity CRITICAL {image}
+    volumes: ["./checks/scanned:/check:ro"]
 
   prometheus:
     image: ${ROADSTEAD_PROMETHEUS_IMAGE:-prom/prometheus:v3.15.0}

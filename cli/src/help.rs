@@ -9,7 +9,10 @@ use clap::Command;
 pub(crate) const GROUPS: [(&str, &[&str]); 6] = [
     ("Everyday commands", &["serve", "status", "ui", "image", "why", "doctor"]),
     ("Set up clients", &["login", "logout", "client-config"]),
-    ("Configure", &["registry", "upstream", "rule", "tag", "group", "team", "token", "apply", "export"]),
+    (
+        "Configure",
+        &["registry", "upstream", "rule", "check", "tag", "group", "team", "webhook", "token", "apply", "export"],
+    ),
     ("Reports", &["usage", "adoption", "audit"]),
     ("Operate", &["cache", "key", "gateway", "node", "cluster", "tls"]),
     ("Integrate", &["terraform-provider", "kubernetes", "healthcheck", "completion"]),

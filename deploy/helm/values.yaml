@@ -125,6 +125,22 @@ machines:
   tolerations: [{operator: Exists}]
   priorityClassName: ""
 
+# A Deployment of workers for each check, by its name. They run on the machines that gateways may use.
+workers: {}
+#  signed:
+#    # From deploy/worker.Dockerfile. Default: the image of Roadstead.
+#    image: registry.example.com/roadstead-worker:0.1.0
+#    # Its key `token` is from `roadstead token create NAME --check signed`. Each key is a file in /check.
+#    secret: check-signed
+#    # What follows `roadstead check run signed`. Without `tlsSecret`, the gateways are reached by plain HTTP.
+#    args: [--, cosign, verify, --allow-http-registry, --key, /check/vendor.pub, "{image}"]
+#    replicas: 1
+#  scanned:
+#    image: registry.example.com/roadstead-worker:0.1.0
+#    secret: check-scanned
+#    args: [--findings, sarif, --, trivy, image, --insecure, --format, sarif, --exit-code, "1", --severity, CRITICAL, "{image}"]
+#    resources: {limits: {memory: 2Gi}}
+
 # The image that `helm test` pulls.
 testImage: library/alpine:3.20
 

@@ -183,6 +183,15 @@ tests:
         eval_time: 5m
         exp_samples: [{ labels: '{alertname="RoadsteadAuditDropped", severity="warning", instance="g", reason="disk"}', value: 1 }]
 
+  - name: RoadsteadCheckWithoutWorker
+    interval: 1m
+    input_series:
+      - { series: 'roadstead_checks_without_worker{instance="g"}', values: 1x60 }
+    promql_expr_test:
+      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{ labels: '{alertname="RoadsteadCheckWithoutWorker", severity="warning", instance="g"}', value: 1 }]
+
   - name: RoadsteadCertificateExpires
     interval: 1m
     input_series:
@@ -248,6 +257,7 @@ tests:
       - { series: 'process_open_fds{job="other", instance="g"}', values: 990x60 }
       - { series: 'process_max_fds{job="other", instance="g"}', values: 1000x60 }
       - { series: 'roadstead_audit_dropped_total{instance="g", reason="disk"}', values: 7x60 }
+      - { series: 'roadstead_checks_without_worker{instance="g"}', values: 0x9 1x2 0x50 }
       - { series: 'roadstead_certificate_days_left{instance="g", certificate="server"}', values: 21x60 }
       - { series: 'roadstead_token_days_left{instance="g", group="a", token="ci"}', values: 21x60 }
     promql_expr_test:

@@ -141,6 +141,13 @@ groups:
         annotations:
           summary: "Gateway {{ $labels.instance }} drops audit records ({{ $labels.reason }})"
           runbook: docs/fixing/runbook.md#roadsteadauditdropped
+      - alert: RoadsteadCheckWithoutWorker
+        expr: roadstead_checks_without_worker > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Digests wait for {{ $value }} checks that no worker runs"
+          runbook: docs/fixing/runbook.md#roadsteadcheckwithoutworker
       - alert: RoadsteadCertificateExpires
         expr: roadstead_certificate_days_left < 21
         labels: { severity: warning }

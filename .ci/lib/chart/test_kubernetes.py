@@ -92,6 +92,19 @@ def test_a_pod_without_a_secret_is_pulled_through_it(directory):
         wait_until(lambda: not any(hosts.iterdir()), "containerd's configuration is removed")
 
 
+def test_a_worker_checks_an_image(directory):
+    # The image has no other program, and this command fails for lack of a token.
+    worker = {"secret": "check", "args": ["--", "roadstead", "image", "explain", "{image}"]}
+    with bucket_and_upstream(directory), Release(directory, ONE_NODE) as release:
+        release.upgrade()
+        token = release.roadstead("token", "create", "worker", "--check", "signed")["token"]
+        release.kubectl("create", "secret", "generic", "check", f"--from-literal=token={token}")
+        release.upgrade({"workers": {"signed": worker}})
+        release.roadstead("rule", "add", "require docker.io/** passes signed")
+        reader = create_token(release)
+        wait_until(lambda: "has failed the check" in pull(release.url(), reader), "the worker has reported")
+
+
 def test_rendering_twice_keeps_the_secrets_and_tls_works(directory):
     values = ONE_NODE | {"host": "images.example.com", "tlsSecret": "certificate", "service": {"clusterIP": "10.96.0.80"}}
     add_host("10.96.0.80", "images.example.com")

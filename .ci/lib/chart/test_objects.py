@@ -29,6 +29,7 @@ EVERYTHING = {
     "groups": [{"path": "default", "rules": [{"effect": "cooldown", "image": "docker.io/**", "delay": "3d", "registry": "ci"}]}],
     "prune": True,
     "machines": {"mirrors": ["docker.io"]},
+    "workers": {"signed": {"secret": "check", "args": ["--", "cosign", "verify", "{image}"]}},
     "service": {"type": "NodePort", "clusterIP": "10.96.0.80", "nodePort": 30080},
     "certManager": True,
     "existingSecret": "existing",

@@ -16,8 +16,9 @@ mod upstream_failure;
 use std::cell::Cell;
 use std::ffi::OsString;
 
-use commands::group::team;
+use commands::group::{team, webhook};
 pub use commands::login::credential_helper;
+use commands::rule::check;
 use commands::{
     adoption, apply, audit, cache, client_config, doctor, export, group, image, key, login, registry, rule, status,
     tag, token, upstream, usage, why,
@@ -25,7 +26,7 @@ use commands::{
 pub use error::exit_code;
 use output::CommandOutput;
 use roadstead_cli_common::api::Api;
-use roadstead_cli_common::connection::{Connection, ServerAccess};
+use roadstead_cli_common::connection::{CA_VARIABLE, Connection, ServerAccess};
 use roadstead_cli_common::exit::print;
 pub use runtimes::containerd_hosts_toml::hosts_toml;
 
@@ -64,6 +65,10 @@ pub enum Command {
     Upstream(Of<upstream::Command>),
     /// Add, list, remove and try rules, which warn of images, or replace, refuse or hold them
     Rule(Of<rule::Command>),
+    /// Run the worker of a check, such as cosign or a scanner, and list its results
+    Check(Of<check::Command>),
+    /// Add, list, test and delete the webhooks that are told about images in use
+    Webhook(Of<webhook::Command>),
     /// Show the history of a tag, roll it back, or release a digest from its cooldown
     Tag(Of<tag::Command>),
     /// Show how many pulls use hardened images, and which teams and images are left
@@ -133,6 +138,8 @@ impl Command {
             | Self::Registry(Of { access, .. })
             | Self::Upstream(Of { access, .. })
             | Self::Rule(Of { access, .. })
+            | Self::Check(Of { access, .. })
+            | Self::Webhook(Of { access, .. })
             | Self::Tag(Of { access, .. })
             | Self::Adoption(Flat { access, .. })
             | Self::Token(Of { access, .. })
@@ -174,6 +181,11 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
             upstream::run(&api()?, command, &variable, say).await?;
         }
         Command::Rule(Of { command, .. }) => say(rule::run(&api()?, command).await?),
+        Command::Check(Of { command, .. }) => {
+            let authorities = access.ca.clone().or_else(|| variable(CA_VARIABLE).map(Into::into));
+            say(check::run(&api()?, command, authorities.as_deref()).await?);
+        }
+        Command::Webhook(Of { command, .. }) => say(webhook::run(&api()?, command).await?),
         Command::Tag(Of { command, .. }) => say(tag::run(&api()?, command).await?),
         Command::Adoption(Flat { flags, .. }) => say(adoption::run(&api()?, flags).await?),
         Command::Token(Of { command, .. }) => say(token::run(&api()?, command).await?),

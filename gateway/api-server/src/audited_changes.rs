@@ -107,6 +107,9 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
             let name = digests.first().map(|first| format!("{first}{more}"));
             AuditedChange { values: Some(Vec::from_iter(reason)), ..change(action, None, name.as_deref(), *group) }
         }
+        Command::ChangeWebhook { group, name, webhook } => {
+            change(if webhook.is_some() { "webhook.put" } else { "webhook.delete" }, None, Some(name), Some(*group))
+        }
         Command::DeleteGroup(id) => change("group.delete", Some(id.0), None, Some(*id)),
         Command::ReleasePrefix(prefix) => change("prefix.release", None, Some(prefix.as_str()), None),
         Command::CreateRegistry(create) => {

@@ -23,7 +23,7 @@ const VALUE_MAX: usize = limits::DESCRIPTION_MAX;
 
 /// These settings of registries and upstreams have no effect on access to images. A change of any other setting is
 /// marked in the audit log as affecting access.
-const NO_ACCESS_FIELDS: [&str; 9] = [
+const NO_ACCESS_FIELDS: [&str; 10] = [
     "description",
     "cache_validity_hours",
     "cache_validity_seconds",
@@ -33,6 +33,7 @@ const NO_ACCESS_FIELDS: [&str; 9] = [
     "warm_up_images",
     "warm_up_platforms",
     "warm_up_every_hours",
+    "warm_up_pulled_days",
 ];
 
 /// Whether a command of this kind can change the clients' access to images. [`complete`] refines the result if the old
@@ -151,7 +152,7 @@ fn settings(change: &AuditedChange, all: &Configuration) -> Option<Value> {
         "token" => {
             let token = api::Token::new(all.tokens.iter().find(|token| Some(token.id.0) == id)?, None);
             let group = group_path(all, GroupId(token.group_id));
-            json!({ "name": token.name, "group": group, "role": token.role, "expires_at": token.expires_at })
+            json!({ "name": token.name, "group": group, "role": token.role, "check": token.check, "expires_at": token.expires_at })
         }
         "identity_provider" => {
             let provider = all.identity_providers.iter().find(|provider| Some(provider.id.0) == id)?;
@@ -168,6 +169,11 @@ fn settings(change: &AuditedChange, all: &Configuration) -> Option<Value> {
             let claims: Vec<_> = claims.iter().map(|(name, value)| format!("{name}={value}")).collect();
             let group = group_path(all, rule.settings.group);
             json!({ "provider": provider.settings.name.as_str(), "claims": claims, "group": group, "role": role })
+        }
+        "webhook" => {
+            let group = all.groups.iter().find(|group| Some(group.id) == change.group)?;
+            let webhook = group.webhooks.iter().find(|one| Some(&one.name) == change.object.name.as_ref())?;
+            json!({ "host": webhook.host, "teams": webhook.teams.iter().map(|team| team.as_str()).collect::<Value>() })
         }
         "gitlab" => json!({ "url": all.gitlab.as_ref()?.url.as_str() }),
         "cleanup_policy" => {
@@ -198,6 +204,7 @@ fn registry_settings(all: &Configuration, registry: &Registry) -> Value {
         "warm_up_images": warm_up["images"],
         "warm_up_platforms": warm_up["platforms"],
         "warm_up_every_hours": warm_up["every_hours"],
+        "warm_up_pulled_days": warm_up["pulled_days"],
     })
 }
 

@@ -86,7 +86,7 @@ fn operation(endpoint: &Operation, answers: &mut SchemaGenerator) -> Value {
     let mut operation = json!({
         "operationId": endpoint.id,
         "summary": endpoint.summary,
-        "description": format!("Requires the {role} role."),
+        "description": if endpoint.is_for_workers { "Requires the token of a worker.".to_owned() } else { format!("Requires the {role} role.") },
         "tags": [tag],
         "responses": responses(endpoint, answers),
     });
@@ -156,7 +156,7 @@ fn responses(endpoint: &Operation, answers: &mut SchemaGenerator) -> Value {
     let either = json!({ "anyOf": [reference("Malformed"), reference("Refused")] });
     put(StatusCode::BAD_REQUEST, refused("A parameter is missing, malformed, unknown or not allowed", either));
     put(StatusCode::UNAUTHORIZED, message("Missing or invalid credentials"));
-    if endpoint.role > Role::Reader {
+    if endpoint.role > Role::Reader || endpoint.is_for_workers {
         put(StatusCode::FORBIDDEN, message("The caller's role is too low"));
     }
     if endpoint.may_be_missing() {

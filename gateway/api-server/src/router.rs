@@ -165,6 +165,9 @@ async fn answer(
         return handler(call, services, parameters).await;
     }
     let caller = signed_in(services, &head, &origin).await?;
+    if caller.check().is_some() != route.endpoint.is_for_workers {
+        return Err(ApiError::Forbidden);
+    }
     let path = match path {
         Ok(Path(path)) => path,
         Err(PathRejection::MissingPathParams(_)) => HashMap::new(),

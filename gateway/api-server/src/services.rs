@@ -33,6 +33,7 @@ use roadstead_records::statistics::{Statistics, UsageLog};
 use roadstead_records::story::StoryLog;
 use roadstead_upkeep::backups::Backups;
 use roadstead_upkeep::store_space::Scrubber;
+use roadstead_upkeep::webhook_client::WebhookClient;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::health::cluster_failures::ClusterFailures;
 use tokio_util::sync::CancellationToken;
@@ -77,6 +78,7 @@ pub struct SettingsServices {
     pub failures: Arc<ClusterFailures>,
     /// The virtual registry that serves pulls whose path has no registry prefix.
     pub mirror_registry: Option<RegistryId>,
+    pub webhooks: Arc<WebhookClient>,
 }
 
 /// The services for the handlers that manage tokens, keys and identity providers.

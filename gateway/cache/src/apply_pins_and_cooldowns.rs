@@ -1,6 +1,6 @@
 //! Applies the rules of a group to the manifest that a candidate has: a denial refuses it, a *pin* answers the tag with
-//! a fixed digest, and a *cooldown* withholds a new digest until it has been known for some time. A recalled or withdrawn
-//! digest is never served, and its tag falls back to an older one.
+//! a fixed digest, and a *cooldown* withholds a new digest until it has been known for some time. A digest that is
+//! recalled or withdrawn, or that lacks a required check, is not served, and its tag falls back to an older one.
 //!
 //! [`ImageRules::choose`] makes the decision. This module supplies the history of the tag, and fetches the selected
 //! manifest. A tag without a pin is resolved as it would be without rules, so that its history stays current.
@@ -12,7 +12,7 @@ use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::oci::manifest;
 use roadstead_base::telemetry::steps;
 use roadstead_proto::cache::entry::EntryRef;
-use roadstead_proto::configuration::rule::{Choice, DigestChoice, Held, ImageRules, Notice, Refused};
+use roadstead_proto::configuration::rule::{Choice, DigestChoice, ImageRules, Notice, Refused};
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::image::tag_history::{DigestTags, SeenDigest};
 use roadstead_proto::metadata::query::Consistency;
@@ -22,6 +22,7 @@ use crate::confirm_held_digest::Confirmations;
 use crate::fetch::error::FetchError;
 use crate::fetch::record::Recorder;
 use crate::history_for_cooldowns::CooldownHistory;
+use crate::request_checks::CheckRequests;
 use crate::resolve::{ResolveResult, Resolved, Resolver, ServeError};
 
 pub struct PinsAndCooldowns {
@@ -29,6 +30,7 @@ pub struct PinsAndCooldowns {
     pub recorder: Arc<Recorder>,
     pub history: CooldownHistory,
     pub confirmations: Arc<Confirmations>,
+    pub checks: CheckRequests,
 }
 
 /// The manifest for a client.
@@ -79,13 +81,18 @@ fn is_judged_by_tag(tag: &Tag, resolved: &Resolved) -> bool {
 
 /// Decides about a manifest that is requested by digest or by a signature tag. Signatures are never held, unless the
 /// tag of an image leads to them. Those of cosign have the configuration of an image, and count only with their tag.
-fn check<'a>(rules: &'a ImageRules, resolved: &Resolved, tags: &DigestTags) -> Result<DigestChoice<'a>, Held<'a>> {
+fn check<'a>(rules: &'a ImageRules, resolved: &Resolved, tags: &DigestTags) -> Result<DigestChoice<'a>, Refused<'a>> {
     let seen = SeenDigest::new(resolved.manifest.digest, resolved.manifest.created_at);
     let bytes = &resolved.manifest.bytes;
     let is_signature = tags.tags.iter().all(|one| one.tag.is_none())
         && manifest::is_statement(bytes)
         && !(tags.tags.is_empty() && manifest::may_run(bytes));
     if is_signature { Ok(DigestChoice::Serve(None)) } else { rules.choose_digest(seen, tags) }
+}
+
+/// Whether a cooldown or a check may refuse a manifest that is requested by digest.
+fn may_refuse(rules: &ImageRules, resolved: &Resolved) -> bool {
+    rules.has_cooldown() || rules.may_lack_check(resolved.manifest.digest)
 }
 
 impl PinsAndCooldowns {
@@ -113,7 +120,7 @@ impl PinsAndCooldowns {
         if candidate.blocking(resolved.upstream, resolved.manifest.digest).is_some() {
             return None;
         }
-        let Some(rules) = candidate.rules_at(resolved.upstream).filter(|rules| rules.has_cooldown()) else {
+        let Some(rules) = candidate.rules_at(resolved.upstream).filter(|rules| may_refuse(rules, &resolved)) else {
             return Some(Served::new(resolved, choice));
         };
         let is_new = rules.may_hold(resolved.manifest.created_at);
@@ -144,7 +151,17 @@ impl PinsAndCooldowns {
         {
             return Err(denial.into());
         }
-        let served = self.select_by_rules(candidates, candidate, current).await?;
+        let found =
+            current.as_ref().ok().map(|current| (current.upstream, current.history.clone().unwrap_or_default()));
+        let mut served = self.select_by_rules(candidates, candidate, current).await;
+        if let Some((upstream, history)) = found
+            && let Some(rules) = candidate.rules_at(upstream).filter(|rules| rules.has_checks())
+        {
+            let denial =
+                if let Err(ServeError::Refused(denial)) = &mut served { Some(Arc::make_mut(denial)) } else { None };
+            Box::pin(self.checks.request(candidate, (upstream, rules), &history, denial)).await;
+        }
+        let served = served?;
         let source = served.previous.as_deref().unwrap_or(candidate);
         source
             .blocking(served.resolved.upstream, served.resolved.manifest.digest)
@@ -170,7 +187,7 @@ impl PinsAndCooldowns {
         let is_blocked = |rules: &ImageRules| rules.blocking(current.manifest.digest).is_some();
         let rules = candidate
             .rules_at(upstream)
-            .filter(|own| is_blocked(own) || candidates.rules().any(ImageRules::has_cooldown));
+            .filter(|own| is_blocked(own) || own.has_checks() || candidates.rules().any(ImageRules::has_cooldown));
         let Some((rules, reference)) = rules.zip(candidate.manifest()) else { return Ok(Served::new(current, pin)) };
         // The client's next request may reach another gateway, which must know how the client got this manifest.
         let entry = candidate.permit.entry(upstream, reference);
@@ -290,7 +307,8 @@ impl PinsAndCooldowns {
         resolved: &Resolved,
     ) -> Result<Option<Notice>, Denial> {
         let view = candidate.permit.registry().upstream(resolved.upstream);
-        let Some(view) = view.filter(|_| rules.has_cooldown() && rules.blocking(resolved.manifest.digest).is_none())
+        let Some(view) =
+            view.filter(|_| may_refuse(rules, resolved) && rules.blocking(resolved.manifest.digest).is_none())
         else {
             return Ok(None);
         };
@@ -299,13 +317,13 @@ impl PinsAndCooldowns {
         let read = |consistency| self.history.read_tags(candidates, manifest, young_for, consistency);
         let mut tags = match self.history.tags(candidates, manifest) {
             Some(tags) => tags,
-            None => read(Consistency::Local).await.unwrap_or_default(),
+            None => read(Consistency::Local).await.unwrap_or_else(|| self.history.last_tags(candidates, manifest)),
         };
         // Another gateway may just have served a tag with this manifest.
         if !matches!(check(rules, resolved, &tags), Ok(DigestChoice::Serve(_))) {
             tags = read(Consistency::Linearizable).await.unwrap_or(tags);
         }
-        let notice = match check(rules, resolved, &tags).map_err(|held| Denial::of_cooldown(held, resolved.upstream))? {
+        let notice = match check(rules, resolved, &tags).map_err(|why| Denial::of_choice(why, resolved.upstream))? {
             DigestChoice::Serve(notice) => notice.cloned(),
             DigestChoice::Confirm { rule, tag, digest } => {
                 if !self.confirmations.confirm(&candidate.permit, view, tag.as_ref(), digest).await {

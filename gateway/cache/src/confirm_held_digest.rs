@@ -27,11 +27,6 @@ use tracing::warn;
 
 use crate::metadata_cache::MetadataCache;
 
-/// Withdrawals may take this much of a group's configuration, so that no upstream can leave it without room for recalls.
-/// A digest that could not be withdrawn stays unconfirmed, and so no tag gets it either.
-const QUOTA: ConfigurationQuota =
-    ConfigurationQuota { per_group: limits::CONFIGURATION_PER_GROUP / 2, total: limits::CONFIGURATION_MAX };
-
 type Key = (GroupId, EntryRef);
 
 pub struct Confirmations {
@@ -102,7 +97,8 @@ impl Confirmations {
                 warn!(name, %digest, "the upstream has deleted an image during its cooldown: it is withdrawn");
                 let add = vec![Verdict { name: Some(name), ..Verdict::new(VerdictKind::Withdrawn, digest) }];
                 let command = Box::new(Command::ChangeVerdicts { group, add, remove: Vec::new() });
-                Command::Within { quota: QUOTA, open_shared_upstreams: false, command }
+                // A digest that could not be withdrawn stays unconfirmed, and so is not served either.
+                Command::Within { quota: ConfigurationQuota::AUTOMATIC, open_shared_upstreams: false, command }
             }
             _ => return false,
         };

@@ -100,6 +100,11 @@ impl CooldownHistory {
         self.digest_tags.get(&key(candidates, manifest))
     }
 
+    /// The same, even if it has expired.
+    pub(crate) fn last_tags(&self, candidates: &Candidates, manifest: &EntryRef) -> Arc<DigestTags> {
+        self.digest_tags.last(&key(candidates, manifest)).map(|timed| timed.answer).unwrap_or_default()
+    }
+
     pub(crate) fn remember(&self, candidates: &Candidates, manifest: &EntryRef, tags: Arc<DigestTags>) {
         self.digest_tags.insert(key(candidates, manifest), tags, VALIDITY);
     }

@@ -13,6 +13,7 @@ pub mod listing;
 pub mod metadata_cache;
 pub mod metrics;
 pub mod record_use_of_shared_layers;
+pub mod request_checks;
 pub mod resolve;
 pub mod stored_objects;
 pub mod warm_up;

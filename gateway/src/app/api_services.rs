@@ -68,6 +68,7 @@ pub(super) fn api_services(services: &Services) -> api::Services {
             ),
             failures: Arc::clone(&services.failures),
             mirror_registry: config.mirror_registry,
+            webhooks: Arc::clone(&services.webhooks),
         }),
         access: Arc::new(api::AccessServices {
             keyring: Arc::clone(&services.keyring),

@@ -14,6 +14,7 @@ use roadstead_proto::metadata::outcome::Changed;
 use roadstead_records::audit::{AuditRetention, AuditTasks};
 use roadstead_upkeep::cleanup_policy_timer::AgeLimits;
 use roadstead_upkeep::entry_quota::EntryQuota;
+use roadstead_upkeep::images_in_use::ImagesInUse;
 use roadstead_upkeep::store_space::SpaceManager;
 use roadstead_upkeep::warm_up_schedule::WarmUpSchedule;
 use roadstead_upkeep::{credential_alerts, daily_sweep_timer, expiry_watch};
@@ -63,12 +64,13 @@ pub(super) fn start(
     spawn(until(stop, Arc::clone(clock_check).run()));
     spawn(until(stop, Arc::clone(&services.backups).run()));
 
-    // Tasks that delete old cache content, and that download images on a schedule.
+    // Tasks that delete old cache content, download images on a schedule, and watch those in use.
     spawn(until(stop, daily_sweep_timer::run(Arc::clone(meta), Arc::clone(clock_check))));
     spawn(until(stop, age_limits(services).run()));
     spawn(until(stop, entry_quota(services).run()));
     spawn(until(stop, space_manager(services, inputs.audit_retention).run()));
     spawn(until(stop, warm_up_schedule(services).run()));
+    spawn(until(stop, images_in_use(services).run()));
     tasks
 }
 
@@ -190,4 +192,10 @@ fn warm_up_schedule(services: &Services) -> WarmUpSchedule {
         metrics: metrics.registries,
         configuration_per_group: services.config.limits.configuration_per_group,
     }
+}
+
+fn images_in_use(services: &Services) -> ImagesInUse {
+    let FetchServices { session, snapshots, metrics, .. } = services.fetch.clone();
+    let (meta, webhooks) = (Arc::clone(&services.meta), Arc::clone(&services.webhooks));
+    ImagesInUse { meta, session, snapshots, webhooks, metrics: metrics.upkeep }
 }

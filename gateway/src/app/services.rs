@@ -23,6 +23,7 @@ use roadstead_cache::fetch::record::Recorder;
 use roadstead_cache::fetch::spool::SpoolSpace;
 use roadstead_cache::history_for_cooldowns::CooldownHistory;
 use roadstead_cache::metadata_cache::MetadataCache;
+use roadstead_cache::request_checks::CheckRequests;
 use roadstead_cache::resolve::Resolver;
 use roadstead_cache::stored_objects::StoredObjects;
 use roadstead_cache::warm_up::WarmUp;
@@ -42,6 +43,7 @@ use roadstead_storage::local_files::free_space::FreeSpaceFloor;
 use roadstead_storage::object::Segments;
 use roadstead_upkeep::backups::Backups;
 use roadstead_upkeep::store_space::{BucketOwner, Scrubber};
+use roadstead_upkeep::webhook_client::WebhookClient;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::authentication::refused_password_backoff::RefusedCredentials;
 use roadstead_upstream::health::cluster_failures::ClusterFailures;
@@ -84,6 +86,7 @@ pub(super) struct Services {
     pub(super) warm_up: Arc<WarmUp>,
     pub(super) scrubber: Arc<Scrubber>,
     pub(super) backups: Arc<Backups>,
+    pub(super) webhooks: Arc<WebhookClient>,
 }
 
 /// The values that are created at startup and then moved into the background tasks.
@@ -103,7 +106,8 @@ impl Services {
         let metrics = Metrics::new(&components.telemetry.meter());
         let statistics = Arc::new(Statistics::new(Arc::clone(&components.meta), metrics.records.clone()));
         let (fetch, refusals) = fetch_services(&config, &components, &clock, metrics, Arc::clone(&statistics)).await?;
-        let Components { meta, nodes, segments, cluster_objects, identities, keyring, telemetry, .. } = components;
+        let Components { meta, nodes, segments, cluster_objects, exchange, identities, keyring, telemetry, .. } =
+            components;
         let resolver = Arc::new(fetch.resolver(ManifestMemory::new(config.limits.manifest_memory)));
         let blobs = Arc::new(fetch.blobs(
             Arc::clone(&meta),
@@ -123,6 +127,7 @@ impl Services {
                     Arc::clone(&fetch.clock),
                     config.timeouts.stale,
                 )),
+                checks: CheckRequests::new(Arc::clone(&meta), Arc::clone(&fetch.clock), config.timeouts.stale),
             }),
             clock: Arc::clone(&fetch.clock),
             resolver: Arc::clone(&resolver),
@@ -181,7 +186,10 @@ impl Services {
         let (authenticator, code_flow) = sign_in(&config, identities, &fetch.clock);
         let refused_sign_ins = RefusedSignIns::new(Arc::clone(&audit), Arc::clone(&fetch.clock));
 
+        let webhooks =
+            Arc::new(WebhookClient { exchange, keyring: Arc::clone(&keyring), clock: Arc::clone(&fetch.clock) });
         let services = Self {
+            webhooks,
             config,
             fetch,
             meta,

@@ -61,19 +61,21 @@ impl ManifestResponder {
             immutable: digest.is_some(),
             age: resolved.age,
         };
-        let mut response = if is_unchanged {
-            self.usage.record_revalidation(permit.group(), entry);
-            unchanged(&head)
-        } else if method == Method::HEAD {
-            self.usage.record_revalidation(permit.group(), entry);
-            respond(&head, Body::empty())
+        let usage = Some(&self.usage).filter(|_| !candidates.is_for_worker);
+        let mut response = if is_unchanged || method == Method::HEAD {
+            if let Some(usage) = usage {
+                usage.record_revalidation(permit.group(), entry);
+            }
+            if is_unchanged { unchanged(&head) } else { respond(&head, Body::empty()) }
         } else {
             let size = manifest.bytes.len() as u64;
             let part = match range::requested(headers, head.content_headers.etag()) {
                 None => None,
                 Some(ranges) => part(ranges, size)?,
             };
-            self.usage.record_download(permit.group(), entry);
+            if let Some(usage) = usage {
+                usage.record_download(permit.group(), entry);
+            }
             if let Some(digest) = &digest {
                 self.shared.served(permit, resolved.upstream, digest, Some(&manifest.bytes));
             }

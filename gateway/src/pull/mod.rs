@@ -26,6 +26,7 @@ use axum::response::Response;
 use http::{HeaderName, HeaderValue};
 use roadstead_base::headers::content_headers::DOCKER_CONTENT_DIGEST;
 use roadstead_base::http_server::Authentication;
+use tokio::time::timeout;
 use tracing::{Instrument as _, info_span};
 
 pub(crate) use self::blob::BlobResponder;
@@ -58,6 +59,9 @@ type Answer = Result<PullResponse, Box<(PullError, Option<OtherImage>)>>;
 /// specification, "Registry Proxying").
 const OCI_NAMESPACE: HeaderName = HeaderName::from_static("oci-namespace");
 
+/// How long a pull waits for a check that has just been requested.
+const CHECK_WAIT: Duration = Duration::from_secs(10);
+
 /// Handles pulls.
 pub struct Puller {
     pub(crate) refused_sign_ins: Arc<RefusedSignIns>,
@@ -71,6 +75,11 @@ pub struct Puller {
     pub(crate) stories: Arc<StoryLog>,
     pub(crate) metrics: PullMetrics,
     pub(crate) registry_metrics: RegistryMetrics,
+}
+
+fn awaits_check(answer: &Answer) -> bool {
+    let Err(failure) = answer else { return false };
+    matches!(&failure.0, PullError::Denied { denial, .. } if denial.unchecked.as_ref().is_some_and(|one| one.is_imminent))
 }
 
 impl Puller {
@@ -167,21 +176,33 @@ impl Puller {
         Ok(response)
     }
 
-    /// Tries the candidates. If the configuration changes meanwhile, the client may have lost its access, or a rule or recall may
+    /// Tries the candidates, and again while a check is about to end. If the configuration changes meanwhile, the client may have lost its access, or a rule or recall may
     /// be new. An answer that the new candidates would not give is dropped, and they are tried once.
     async fn answer_after_waiting(
         &self,
         pull: &Pull,
         principal: &Principal,
-        candidates: Candidates,
+        mut candidates: Candidates,
         for_client: impl Fn(Candidates) -> Candidates,
         request: RequestHead<'_>,
     ) -> Answer {
-        let (used, answer) = self.try_candidates(pull, principal, &candidates, request).await;
-        if candidates.revision == self.authorizer.snapshots.current().revision {
+        let snapshots = &self.authorizer.snapshots;
+        let renew = async || self.authorizer.authorize(pull, request).await.1.map_err(|error| Box::new((error, None)));
+        let end_of_wait = tokio::time::Instant::now() + CHECK_WAIT;
+        let (used, answer) = loop {
+            let (used, answer) = self.try_candidates(pull, principal, &candidates, request).await;
+            let revision = candidates.revision;
+            if !awaits_check(&answer) || tokio::time::Instant::now() >= end_of_wait {
+                break (used, answer);
+            }
+            // A pass changes the configuration. A failure does not, and is noticed by the next attempt.
+            let _ = timeout(Duration::from_secs(1), snapshots.wait_until(|now| now.revision != revision)).await;
+            candidates = for_client(renew().await?);
+        };
+        if candidates.revision == snapshots.current().revision {
             return answer;
         }
-        let renewed = self.authorizer.authorize(pull, request).await.1.map_err(|error| Box::new((error, None)))?;
+        let renewed = renew().await?;
         let is_valid = |response: &PullResponse| {
             let digest = response
                 .response

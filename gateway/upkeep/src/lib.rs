@@ -1,5 +1,5 @@
-//! Background work that no request waits for: eviction, the removal of obsolete rows, backups, scheduled warm-ups and
-//! alerts.
+//! Background work that no request waits for: eviction, the removal of obsolete rows, backups, scheduled warm-ups,
+//! notices and alerts.
 
 pub mod backups;
 pub mod cleanup_policy_timer;
@@ -7,6 +7,8 @@ pub mod credential_alerts;
 pub mod daily_sweep_timer;
 pub mod entry_quota;
 pub mod expiry_watch;
+pub mod images_in_use;
 pub mod metrics;
 pub mod store_space;
 pub mod warm_up_schedule;
+pub mod webhook_client;

@@ -1,4 +1,4 @@
-//! The metrics of the space in the object store, of evictions and of backups.
+//! The metrics of the space in the object store, of evictions, checks and backups.
 
 roadstead_base::metrics_table!(UpkeepMetrics {
     store_bytes: Gauge(
@@ -17,6 +17,10 @@ roadstead_base::metrics_table!(UpkeepMetrics {
     evicted_objects: Counter("roadstead_evicted_objects", "Objects that this gateway evicted, for space or by age"),
     evicted_bytes: Counter("roadstead_evicted_bytes", "Size of the objects that this gateway evicted"),
     groups_over_quota: Gauge("roadstead_groups_over_quota", "Groups with more cache entries than `entries_per_group`"),
+    checks_without_worker: Gauge(
+        "roadstead_checks_without_worker",
+        "Checks whose digests have waited for 5 minutes without a worker asking. One gateway reports it",
+    ),
     backup_age: Gauge(
         "roadstead_backup_age_seconds",
         "Age of the newest backup of the metadata in the object store; without one, the time since the start",

@@ -1,4 +1,4 @@
-//! Downloads each registry's configured list of images on a schedule, so that they are cached before clients pull them.
+//! Downloads each registry's listed images and its tags in use on a schedule, so that they are cached before clients pull them.
 //! One gateway of each region does this.
 
 use std::collections::HashMap;
@@ -6,14 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_access::authentication::Principal;
-use roadstead_api::Platform;
+use roadstead_api::{Platform, WARM_UP_IMAGES_MAX};
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
 use roadstead_metadata::configuration_watch::Snapshots;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::configuration::ConfigurationQuota;
-use roadstead_proto::configuration::registry::{RegistryId, WarmUp as Scheduled, WarmUpRun};
+use roadstead_proto::configuration::registry::{RegistryId, UpstreamId, WarmUp as Scheduled, WarmUpRun};
+use roadstead_proto::day::Day;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::{Command, UpdateRegistry};
+use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_proto::records::statistics::{Series, StatisticsQuery, StatisticsRow};
 use roadstead_proto::time::HOUR;
 use roadstead_records::metrics::RegistryMetrics;
 use tokio::time::{Instant, sleep, timeout};
@@ -115,8 +119,17 @@ impl WarmUpSchedule {
                 run.errors.push(error.to_string().chars().take(ERROR_CHARACTERS_MAX).collect());
             }
         };
+        let pulled = self.pulled_tags(registry, scheduled).await.unwrap_or_else(|error| {
+            report_failure("the tags in use", WarmUpError::Statistics(error.to_string()));
+            Vec::new()
+        });
+        let listed = scheduled.images.iter().map(|name| (name, None));
         let mut stored = Vec::new();
-        for name in &scheduled.images {
+        for (name, source) in listed.chain(pulled.iter().map(|(name, source)| (name, Some(source)))) {
+            if source.is_some_and(|view| self.warm_up.client.is_rate_budget_low(view)) {
+                report_failure(name, WarmUpError::RateBudget);
+                continue;
+            }
             match self.warm_up.image(request, name, |_| ()).await {
                 Ok(image) => stored.push((name, image)),
                 Err(error) => report_failure(name, error),
@@ -129,11 +142,37 @@ impl WarmUpSchedule {
                 self.metrics.warmed_up(registry, "stored");
             }
         }
-        info!(registry = %label, images = scheduled.images.len(), failed = run.failed, "a scheduled warm-up has ended");
+        info!(registry = %label, images = scheduled.images.len() + pulled.len(), failed = run.failed, "a scheduled warm-up has ended");
         run.ended_at = self.warm_up.clock.now().0;
         if let Err(error) = self.save(registry, scheduled, run).await {
             warn!(registry = %label, %error, "the result of a warm-up could not be saved: the previous one is shown until the next run");
         }
+    }
+
+    /// The tags that clients have pulled lately, the most pulled first. Each has its full name and its upstream.
+    async fn pulled_tags(
+        &self,
+        id: RegistryId,
+        scheduled: &Scheduled,
+    ) -> Result<Vec<(String, Arc<UpstreamView>)>, MetaError> {
+        let Some(days) = scheduled.pulled_days else { return Ok(Vec::new()) };
+        let today = Day::of(self.warm_up.clock.now());
+        let query = StatisticsQuery {
+            registry: Some(id.0),
+            by_upstream: true,
+            by_image: true,
+            most_pulled_first: true,
+            ..StatisticsQuery::total(Series::Images, today.before(days).start(), today.after(1).start())
+        };
+        let rows = self.meta.statistics(&query, Consistency::Local).await?.rows;
+        let snapshot = self.snapshots.current();
+        // Clients can invent tags, which then count as failed pulls.
+        let was_served = |row: &&StatisticsRow| row.counts().pulls > 0 || row.counts().tag_lookups > 0;
+        let tags = rows.iter().filter(was_served).filter(|row| !row.tag.is_empty()).filter_map(|row| {
+            let view = snapshot.registries.get(&id)?.upstream(UpstreamId(row.upstream?))?;
+            Some((format!("{}/{}:{}", view.host, row.repository, row.tag), Arc::clone(view)))
+        });
+        Ok(tags.take(WARM_UP_IMAGES_MAX).collect())
     }
 
     /// Saves the result of a run in the registry's configuration. If the group's quota has no room for the failed

@@ -41,7 +41,7 @@ use table::{Table, id_key};
 
 use crate::configuration::{
     cleanup_settings_and_schedule, first_start, groups, identity_providers, links, prefixes, registries,
-    rules_and_pins, signing_keys, tokens, upstreams, verdicts,
+    rules_and_pins, signing_keys, tokens, upstreams, verdicts, webhooks,
 };
 
 /// What a command needs while it is applied: the metadata tables, its raft log index (revision), and the counters with
@@ -166,6 +166,11 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::ChangeTeams { group, teams } => groups::change_teams(context, *group, teams),
         Command::ChangeVerdicts { group, add, remove } => verdicts::change(context, *group, add, remove),
         Command::ConfirmDigest { tag, digest } => cache::tags_and_routes::confirm_digest(context, tag, *digest),
+        Command::QueueChecks(runs) => records::checks::queue(context, runs),
+        Command::ClaimCheck { group, check } => records::checks::claim(context, *group, check),
+        Command::ReportCheck(report) => records::checks::report(context, report),
+        Command::ChangeWebhook { group, name, webhook } => webhooks::change(context, *group, name, webhook.as_ref()),
+        Command::PutOutbox(outbox) => webhooks::put_outbox(context, outbox),
         Command::CreateRegistry(create) => registries::create(context, create),
         Command::UpdateRegistry(update) => registries::update(context, update),
         Command::DeleteRegistry(id) => registries::delete(context, *id),

@@ -1,10 +1,11 @@
 //! Answers every query of the metadata.
 
+use roadstead_proto::configuration::webhook::Outboxes;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::metadata::query::{Query, QueryResponse};
 
-use crate::records::stories;
-use crate::rows::{Rows, RowsError};
+use crate::records::{checks, stories};
+use crate::rows::{Rows, RowsError, load_all};
 use crate::table::{self, Table};
 use crate::{read, sign_outs};
 
@@ -21,6 +22,10 @@ pub fn run(rows: &dyn Rows, query: &Query, revision: Revision) -> Result<QueryRe
             QueryResponse::Images(read::related_manifests::images(rows, *group, digests)?)
         }
         Query::Pullers(query) => QueryResponse::Pullers(read::pullers::search(rows, query)?),
+        Query::Checks(query) => QueryResponse::Checks(checks::search(rows, query)?),
+        Query::Outboxes(group) => {
+            QueryResponse::Outboxes(Outboxes { outboxes: load_all(rows, Table::Outboxes, &table::id_key(group.0))? })
+        }
         Query::FetchedFrom { upstream, repository } => {
             let prefix = table::repository_prefix(*upstream, repository);
             let has_any = |table| Ok::<_, RowsError>(!rows.scan(table, &prefix, None, 1)?.is_empty());

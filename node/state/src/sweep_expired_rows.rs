@@ -29,7 +29,7 @@ use roadstead_proto::wire::Record;
 use crate::cache::tags_and_routes;
 use crate::cache::{last_used, remove_entries};
 use crate::configuration::tokens;
-use crate::records::{pullers, stories};
+use crate::records::{checks, pullers, stories};
 use crate::rows::{InvalidKey, RowsError, load, store};
 use crate::table::{self, Table, id_key};
 use crate::{ApplyError, Context, read};
@@ -54,7 +54,7 @@ const UNCACHED_USE_KEPT: Duration = Duration::from_hours(24);
 
 /// The tables that the daily sweep examines, in order. `Routes`, `Usage` and `EntryUses` come after `Tags`, because
 /// their rows become obsolete when their tag is removed.
-const TABLES: [Table; 16] = [
+const TABLES: [Table; 17] = [
     Table::StatisticsByDay,
     Table::StatisticsByHalfHour,
     Table::Tokens,
@@ -71,6 +71,7 @@ const TABLES: [Table; 16] = [
     Table::Pullers,
     Table::LostGateways,
     Table::Verdicts,
+    Table::Checks,
 ];
 
 /// The key of the one row of `Table::Sweep`.
@@ -247,10 +248,11 @@ impl Sweep {
                 context.rows.scan(Table::Locations, digest, None, 1)?.is_empty()
             }
             Table::Pullers => pullers::expires(context, key, value, self.confirmed)?,
+            Table::Checks => checks::expires(context, value, self.confirmed)?,
             Table::LostGateways => is_older(Timestamp(LostGateway::decode(value)?.at), limits::PULLERS_KEPT),
             Table::Verdicts => {
                 let verdict = Verdict::decode(value)?;
-                let is_obsolete = verdict.kind != VerdictKind::Recalled
+                let is_obsolete = matches!(verdict.kind, VerdictKind::Released | VerdictKind::Withdrawn)
                     && self.confirmed.since(verdict.at) > limits::COOLDOWN_MAX
                     && read::references(context.rows, &verdict.digest, 1)?.is_empty();
                 if is_obsolete {

@@ -78,6 +78,9 @@ pub fn headline(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
     {
         detail += &format!(" Its newest image was {verdict}, so pulls get an older one.");
     }
+    if let Some(check) = by_rules.history.first().and_then(|newest| newest.missing_check.as_ref()) {
+        detail += &format!(" Its newest image has not passed the check “{check}”, so pulls get an older one.");
+    }
     let held = by_rules.history.first().and_then(|newest| newest.held_until.as_ref());
     let held = held.map(|until| format!(" A newer image is held until {}.", time(until)));
     (answer, detail + &held.unwrap_or_default())

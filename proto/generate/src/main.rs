@@ -24,7 +24,7 @@ fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
     let mut config = prost_build::Config::new();
     config.bytes([".roadstead.peer.v1", ".roadstead.raft.v1.SnapshotPiece"]);
     // prost does not derive `Eq` for a message with a list of messages.
-    for page in ["StatisticsPage", "PullersPage"] {
+    for page in ["ChecksPage", "Outboxes", "PullersPage", "StatisticsPage"] {
         config.message_attribute(format!(".roadstead.meta.v1.{page}"), "#[derive(Eq)]");
     }
     tonic_prost_build::configure().out_dir(into).compile_fds_with_config(descriptors, config)?;

@@ -1,5 +1,6 @@
 //! The configuration as one value, which gateways read and replace as a whole.
 
+mod check_name;
 pub mod cleanup_policy;
 pub mod counterpart;
 pub mod gitlab_project_rules;
@@ -14,6 +15,7 @@ pub mod team;
 pub mod token;
 pub mod upstream;
 pub mod verdict;
+pub mod webhook;
 
 use self::cleanup_policy::CleanupPolicy;
 use self::identity_provider::{ClaimRule, GitLabInstance, IdentityProvider};
@@ -22,6 +24,7 @@ use self::token::{ADMIN_TOKEN_NAME, SigningKey, Token};
 use self::upstream::Upstream;
 use self::verdict::Verdict;
 use crate::epoch::Revision;
+use crate::limits;
 
 /// Limits on the size of the configuration, in bytes of its protobuf message. The limits travel with each command, so
 /// that all raft members apply the same limits, whatever their local settings are.
@@ -31,6 +34,12 @@ pub struct ConfigurationQuota {
     pub per_group: u64,
     /// Limit for the whole configuration.
     pub total: u64,
+}
+
+impl ConfigurationQuota {
+    /// For verdicts that no person makes. They may take half of a group's configuration, which leaves room for recalls.
+    pub const AUTOMATIC: Self =
+        Self { per_group: limits::CONFIGURATION_PER_GROUP / 2, total: limits::CONFIGURATION_MAX };
 }
 
 /// The whole configuration of the cluster at one revision (raft log index).

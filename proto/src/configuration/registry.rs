@@ -6,6 +6,7 @@ pub use super::id::*;
 use super::prefix::{BY_NUMBER, Prefix};
 use super::rule::GroupRules;
 use super::team::Teams;
+use super::webhook::Webhook;
 use crate::epoch::Revision;
 use crate::limits;
 pub use crate::pb::meta::v1::{WarmUp, WarmUpRun};
@@ -106,6 +107,8 @@ pub struct Group {
     /// The rules and pins, which hold in all registries of the group.
     pub rules: GroupRules,
     pub teams: Teams,
+    /// Sorted by name.
+    pub webhooks: Vec<Webhook>,
     /// When the group was created.
     pub created_at: Timestamp,
 }
@@ -144,7 +147,8 @@ impl WarmUp {
     /// Whether both schedules download the same images and platforms at the same interval. Their last runs are not
     /// compared.
     pub fn has_settings_of(&self, other: &Self) -> bool {
-        self.images == other.images && self.platforms == other.platforms && self.every_hours == other.every_hours
+        (&self.images, &self.platforms) == (&other.images, &other.platforms)
+            && (self.every_hours, self.pulled_days) == (other.every_hours, other.pulled_days)
     }
 }
 

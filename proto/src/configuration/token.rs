@@ -2,6 +2,7 @@
 
 use sha2::{Digest as _, Sha256};
 
+use super::check_name::CheckName;
 use super::registry::{GroupId, SigningKeyId, TokenId};
 use super::secret::SealedSecret;
 use crate::time::Timestamp;
@@ -48,6 +49,8 @@ pub struct Token {
     pub created_at: Timestamp,
     /// When the token expires; `None` means never.
     pub expires_at: Option<Timestamp>,
+    /// Set for the token of a worker, which may do nothing but run this check.
+    pub check: Option<CheckName>,
 }
 
 /// The latest use of an access token, which a gateway reports to the metadata nodes.

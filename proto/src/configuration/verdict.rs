@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 
+use super::check_name::CheckName;
 use super::id::GroupId;
 use crate::image::digest::Digest;
 use crate::text::Note;
@@ -16,10 +17,12 @@ use crate::time::Timestamp;
 pub enum VerdictKind {
     /// A person has stopped the digest. It is served under no name.
     Recalled,
-    /// A person lets the digest pass a cooldown.
+    /// A person lets the digest pass cooldowns and checks.
     Released,
     /// The upstream deleted the digest while a cooldown held it. It is not served.
     Withdrawn,
+    /// The digest has passed a check. A later failure does not change that.
+    Passed,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,6 +40,8 @@ pub struct Verdict {
     pub author: String,
     pub reason: Option<Note>,
     pub at: Timestamp,
+    /// The check that was passed.
+    pub check: Option<CheckName>,
 }
 
 /// The verdicts that hold in one group, indexed for pulls. Clones share them.
@@ -46,19 +51,30 @@ pub struct Verdicts(Option<Arc<Index>>);
 #[derive(Debug)]
 struct Index {
     recalls: HashMap<Digest, Verdict>,
-    by_name: BTreeMap<String, NamedVerdicts>,
+    by_name: BTreeMap<String, Arc<NamedVerdicts>>,
     of_all_groups: Verdicts,
 }
 
-/// The releases and withdrawals of one full name.
-pub(super) type NamedVerdicts = Arc<HashMap<Digest, Verdict>>;
+/// The verdicts that hold under one full name.
+#[derive(Debug, Clone, Default)]
+pub(super) struct NamedVerdicts {
+    /// Releases and withdrawals.
+    pub(super) decisions: HashMap<Digest, Verdict>,
+    pub(super) passes: HashMap<Digest, Vec<CheckName>>,
+}
 
 impl VerdictKind {
+    /// Whether it keeps a digest from being served.
+    pub fn blocks(self) -> bool {
+        matches!(self, Self::Recalled | Self::Withdrawn)
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Self::Recalled => "recalled",
             Self::Released => "released",
             Self::Withdrawn => "withdrawn",
+            Self::Passed => "passed",
         }
     }
 }
@@ -75,6 +91,7 @@ impl Verdict {
             author: String::new(),
             reason: None,
             at: Timestamp(0),
+            check: None,
         }
     }
 }
@@ -108,7 +125,7 @@ impl Verdicts {
 
     fn new(list: Vec<Verdict>, of_all_groups: Self) -> Self {
         let mut recalls = HashMap::default();
-        let mut by_name = BTreeMap::<String, NamedVerdicts>::new();
+        let mut by_name = BTreeMap::<String, Arc<NamedVerdicts>>::new();
         let reasons: BTreeMap<_, _> = list
             .iter()
             .filter(|one| one.name.is_none())
@@ -117,14 +134,27 @@ impl Verdicts {
         for mut verdict in list {
             // The reason is stored only once.
             verdict.reason = verdict.cause.map_or(verdict.reason, |cause| reasons.get(&cause).cloned());
-            let index =
-                verdict.name.clone().map_or(&mut recalls, |name| Arc::make_mut(by_name.entry(name).or_default()));
+            let named = verdict.name.clone().map(|name| Arc::make_mut(by_name.entry(name).or_default()));
+            let index = match (named, &verdict.check) {
+                (Some(named), Some(check)) => {
+                    named.passes.entry(verdict.digest).or_default().push(check.clone());
+                    continue;
+                }
+                (Some(named), None) => &mut named.decisions,
+                (None, _) => &mut recalls,
+            };
             // A person's own recall of a digest says more than one that follows from another digest.
             if verdict.cause.is_none() || !index.contains_key(&verdict.digest) {
                 index.insert(verdict.digest, verdict);
             }
         }
         Self(Some(Arc::new(Index { recalls, by_name, of_all_groups })))
+    }
+
+    #[must_use]
+    pub fn without_recalls(&self) -> Self {
+        let by_name = self.0.iter().flat_map(|index| index.by_name.clone()).collect();
+        Self(Some(Arc::new(Index { recalls: HashMap::default(), by_name, of_all_groups: Self::default() })))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -141,7 +171,7 @@ impl Verdicts {
         index.recalls.get(digest).or_else(|| index.of_all_groups.recall(digest))
     }
 
-    pub(super) fn of_name(&self, name: &str) -> Option<NamedVerdicts> {
+    pub(super) fn of_name(&self, name: &str) -> Option<Arc<NamedVerdicts>> {
         self.0.as_ref()?.by_name.get(name).cloned()
     }
 }

@@ -12,15 +12,17 @@ use crate::configuration::registry::{
     ClaimRuleId, GroupId, GroupPath, GroupRef, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId,
     UpstreamId, WarmUp,
 };
-use crate::configuration::rule::GroupRules;
+use crate::configuration::rule::{CheckName, GroupRules};
 use crate::configuration::secret::SealedSecret;
 use crate::configuration::team::Team;
 use crate::configuration::token::{Role, TokenHash, TokenUse};
 use crate::configuration::upstream::{CredentialId, UpstreamSettings};
 use crate::configuration::verdict::Verdict;
+use crate::configuration::webhook::{Outbox, Webhook};
 use crate::epoch::{FencingToken, Revision};
 use crate::image::digest::Digest;
 use crate::metadata::fleet::Registration;
+use crate::records::checks::{CheckReport, CheckRun};
 use crate::records::statistics::StatisticsRow;
 use crate::records::story::Story;
 use crate::text::{Description, DisplayName};
@@ -80,6 +82,23 @@ pub enum Command {
         tag: EntryRef,
         digest: Digest,
     },
+    /// Asks for checks of digests. Only the fields of a run up to `is_urgent` are read.
+    QueueChecks(Vec<CheckRun>),
+    /// Gives the next due run of a check to a worker, for [`CLAIM`](crate::records::checks::CLAIM).
+    ClaimCheck {
+        group: GroupId,
+        check: CheckName,
+    },
+    /// Extends a worker's claim, or records its result.
+    ReportCheck(CheckReport),
+    /// Adds or replaces a webhook, or deletes it with its outbox.
+    ChangeWebhook {
+        group: GroupId,
+        name: String,
+        webhook: Option<Webhook>,
+    },
+    /// Replaces the outbox of a webhook. Refused unless its version follows the stored one.
+    PutOutbox(Outbox),
     /// Frees the name prefix that a registry used to have, so that other groups can use it. A prefix is the first
     /// segment of an image name, and selects a virtual registry.
     ReleasePrefix(Prefix),
@@ -393,6 +412,7 @@ pub struct CreateToken {
     pub group: GroupId,
     pub role: Role,
     pub expires_at: Option<Timestamp>,
+    pub check: Option<CheckName>,
 }
 
 /// Changes to a cleanup policy; `None` leaves a field as it is.

@@ -35,6 +35,7 @@ use crate::cache::lease::{AcquireRequest, Acquired, Completion, LeaseKey, Sessio
 use crate::cache::object::{ObjectsPage, ObjectsQuery, StorageQuery, StorageView};
 use crate::configuration::Configuration;
 use crate::configuration::registry::{GroupId, RegionId, UpstreamId};
+use crate::configuration::webhook::Outboxes;
 use crate::epoch::{FencingToken, Revision};
 use crate::image::digest::Digest;
 use crate::image::name::{RepositoryName, Tag};
@@ -47,6 +48,7 @@ use crate::metadata::query::{
     Consistency, ContentQuery, ContentView, DigestTagsQuery, EntryCounts, EntryPage, EntryQuery, Query, QueryResponse,
     TokenView,
 };
+use crate::records::checks::{ChecksPage, ChecksQuery};
 use crate::records::statistics::{PullersPage, PullersQuery, StatisticsPage, StatisticsQuery};
 use crate::records::story::search::{FoundStories, StoryQuery};
 use crate::time::Timestamp;
@@ -132,6 +134,16 @@ pub trait MetaStore: Send + Sync + 'static {
     /// Who has got which digest.
     async fn pullers(&self, query: &PullersQuery, consistency: Consistency) -> Result<PullersPage, MetaError> {
         expect!(QueryResponse::Pullers, self.read(Query::Pullers(query.clone()), consistency).await?)
+    }
+
+    /// The state of checks.
+    async fn checks(&self, query: &ChecksQuery, consistency: Consistency) -> Result<ChecksPage, MetaError> {
+        expect!(QueryResponse::Checks, self.read(Query::Checks(query.clone()), consistency).await?)
+    }
+
+    /// The outboxes of a group's webhooks.
+    async fn outboxes(&self, group: GroupId, consistency: Consistency) -> Result<Outboxes, MetaError> {
+        expect!(QueryResponse::Outboxes, self.read(Query::Outboxes(group), consistency).await?)
     }
 
     /// The tags that have pointed to a manifest, either directly or through an index.

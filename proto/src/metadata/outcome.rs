@@ -8,12 +8,15 @@ use crate::configuration::registry::{
 };
 use crate::epoch::Revision;
 use crate::metadata::refusal::Refusal;
+use crate::records::checks::ChecksPage;
 
 /// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     /// The command was applied.
     Done,
+    /// The run that the worker is to check, if any is due.
+    CheckClaimed(ChecksPage),
     /// The result of `Command::Bootstrap`.
     Bootstrapped {
         /// Whether anything was created. `false` if a registry already existed.

@@ -8,10 +8,12 @@ use crate::cache::object::{ObjectsPage, ObjectsQuery, StorageQuery, StorageView}
 use crate::configuration::Configuration;
 use crate::configuration::registry::{GroupId, RegionId, UpstreamId};
 use crate::configuration::token::Token;
+use crate::configuration::webhook::Outboxes;
 use crate::epoch::Revision;
 use crate::image::digest::Digest;
 use crate::image::name::{RepositoryName, Tag};
 use crate::image::tag_history::{DigestTags, TagHistory};
+use crate::records::checks::{ChecksPage, ChecksQuery};
 use crate::records::statistics::{LostGateway, PullersPage, PullersQuery, StatisticsPage, StatisticsQuery};
 use crate::records::story::search::{FoundStories, StoryQuery};
 use crate::time::Timestamp;
@@ -69,6 +71,9 @@ pub enum Query {
         digests: Vec<Digest>,
     },
     Pullers(PullersQuery),
+    Checks(ChecksQuery),
+    /// The outboxes of a group's webhooks.
+    Outboxes(GroupId),
     /// Whether an upstream ever delivered anything of a repository.
     FetchedFrom {
         upstream: UpstreamId,
@@ -117,6 +122,8 @@ pub enum QueryResponse {
     DigestTags(DigestTags),
     Images(ImagesView),
     Pullers(PullersPage),
+    Checks(ChecksPage),
+    Outboxes(Outboxes),
     FetchedFrom(bool),
     IsSignedOut(bool),
     Content(ContentView),
@@ -140,6 +147,7 @@ impl Query {
     /// Whether the query may read many rows.
     pub fn scans(&self) -> bool {
         matches!(self, Self::DigestTags(query) if query.digest.is_none())
+            || matches!(self, Self::Checks(query) if query.digests.is_empty() && query.next_of.is_empty())
             || matches!(
                 self,
                 Self::Entries(_) | Self::EntryCounts | Self::Objects(_) | Self::Stories(_) | Self::Statistics(_)

@@ -45,6 +45,10 @@ pub enum Refusal {
     /// The claim rule does not exist.
     #[error("claim rule {0} does not exist")]
     NoClaimRule(ClaimRuleId),
+    #[error("no gateway has asked for this check of the digest")]
+    NoCheckRun,
+    #[error("the group has reached the limit of {0} checked digests: narrow its `require` rules")]
+    TooManyCheckRuns(u64),
     /// The upstream and the virtual registry belong to different groups (tenants). The API response must not reveal
     /// that the upstream exists.
     #[error("upstream {0} belongs to another group")]
@@ -164,11 +168,13 @@ impl Refusal {
             | Self::NoCleanupPolicy(_)
             | Self::NoIdentityProvider(_)
             | Self::NoClaimRule(_)
+            | Self::NoCheckRun
             | Self::OtherGroup(_) => ErrorCode::NotFound,
             Self::TooManyRegistries(_)
             | Self::TooManyUpstreams(_)
             | Self::TooManyIdentityProviders(_)
             | Self::TooManyClaimRules(_)
+            | Self::TooManyCheckRuns(_)
             | Self::GroupFull(_)
             | Self::ConfigurationFull(_) => ErrorCode::ResourceExhausted,
             Self::InvalidPosition => ErrorCode::InvalidArgument,

@@ -22,6 +22,9 @@ variant_by_variant! {
         [Command::ChangeTeams { group, teams }] = ChangeTeams { group, teams },
         [Command::ChangeVerdicts { group, add, remove }] = ChangeVerdicts { group, add, remove },
         [Command::ConfirmDigest { tag, digest }] = ConfirmDigest { tag, digest },
+        [Command::QueueChecks(runs)] = QueueChecks { runs },
+        [Command::ClaimCheck { group, check }] = ClaimCheck { group, check },
+        [Command::ChangeWebhook { group, name, webhook }] = ChangeWebhook { group, name, webhook },
         [Command::ReleasePrefix(prefix)] = ReleasePrefix { prefix },
         [Command::DeleteRegistry(id)] = DeleteRegistry { id },
         [Command::PurgeRegistry(id)] = PurgeRegistry { id },
@@ -90,6 +93,8 @@ variant_by_variant! {
         [Command::Complete(completion)] = Complete(completion),
         [Command::RecordAccess(access)] = RecordAccess(access),
         [Command::EvictObjects(eviction)] = EvictObjects(eviction),
+        [Command::ReportCheck(report)] = ReportCheck(report),
+        [Command::PutOutbox(outbox)] = PutOutbox(outbox),
     }
     to {
         // `Within` wraps another command. Its other fields are encoded in the enclosing `Proposal` message, so only the

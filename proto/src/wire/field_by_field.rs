@@ -18,6 +18,7 @@ use crate::configuration::team::Team;
 use crate::configuration::token::{SigningKey, Token, TokenUse};
 use crate::configuration::upstream::{Credentials, Rotation, Upstream};
 use crate::configuration::verdict::Verdict;
+use crate::configuration::webhook::Webhook;
 use crate::configuration::{Configuration, ConfigurationQuota};
 use crate::image::tag_history::{DigestTag, DigestTags, SeenDigest};
 use crate::metadata::command::{CreateRegistry, CreateToken, UpdateRegistry};
@@ -51,6 +52,7 @@ macro_rules! used_directly {
 }
 
 used_directly! {
+    CheckReport, CheckRun, ChecksPage, ChecksQuery, Findings, Outbox, Outboxes,
     Counts, Evicted, GroupUsage, HalfHourCounts, LostGateway, PullerCount, PullersPage, PullersQuery, RowCount, StatisticsPage, StatisticsQuery, StatisticsRow, StorySpace,
     WarmUp
 }
@@ -78,24 +80,25 @@ field_by_field! {
         claim_rules, gitlab, prefixes, verdicts
     }
     ConfigurationQuota { per_group, total }
-    Group { id, path, created_at, rules, teams }
+    Group { id, path, created_at, rules, teams, webhooks }
+    Webhook { name, host, sealed, teams, reports_moves, own_url, created_at }
     Team { name, members }
-    Verdict { kind, digest, group, name, cause, author, reason, at }
+    Verdict { kind, digest, group, name, cause, author, reason, at, check }
     Registry {
         id, group, name, description, anonymous_pull, routing, created_at, updated_at, warm_up, prefix, chosen_prefix,
         official_images
     }
     CreateRegistry { group, create_group, name, description, at_most }
     UpdateRegistry { id, name, description, anonymous_pull, prefix, official_images, warm_up }
-    Rule { effect, image, tag, instead, reason, teams, registry, from, until, digest, delay in seconds, strict }
+    Rule { effect, image, tag, instead, reason, teams, registry, from, until, digest, delay in seconds, strict, check }
     PrefixClaim { prefix, group_path, registry, since }
     Link { id, registry, upstream, position }
     Upstream { id, group, settings, epoch, created_at, updated_at }
     Credentials { username, password, id, former_ids, rotation }
     Rotation { at, revision }
     SealedSecret { key_id, nonce, ciphertext }
-    Token { id, name, hash, group, role, created_at, expires_at }
-    CreateToken { name, hash, group, role, expires_at }
+    Token { id, name, hash, group, role, created_at, expires_at, check }
+    CreateToken { name, hash, group, role, expires_at, check }
     TokenView { token, last_used_at }
     TokenUse { token, used_at }
     LastUse { at }

@@ -20,7 +20,7 @@ use crate::configuration::registry::{
     ClaimRuleId, GroupId, GroupPath, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId,
     UpstreamId, WarmUp,
 };
-use crate::configuration::rule::{Effect, GroupRules, ImagePattern, OwnedImages, Rules, TagPattern};
+use crate::configuration::rule::{CheckName, Effect, GroupRules, ImagePattern, OwnedImages, Rules, TagPattern};
 use crate::configuration::secret::SealedSecret;
 use crate::configuration::team::TeamPattern;
 use crate::configuration::team::Teams;
@@ -93,7 +93,7 @@ wire_fields! {
     SearchTerms => String: ToString::to_string, |text| Some(Self::of(&text));
     IpAddr, Namespace, Note, Prefix, ProtectedImages, Reference
         => String: ToString::to_string, |text| text.parse().ok();
-    Description, DisplayName, GroupPath, ImagePattern, MediaType, Pattern, RegionId, RepositoryName, Tag, TagPattern,
+    CheckName, Description, DisplayName, GroupPath, ImagePattern, MediaType, Pattern, RegionId, RepositoryName, Tag, TagPattern,
     TeamPattern, UpstreamUrl, WebUrl => String: |text| text.as_str().to_owned(), |text| text.parse().ok();
     Jwks => Option<String>:
         |jwks| match jwks { Self::Discovery => None, Self::Url(url) => Some(url.to_wire()) },
@@ -181,9 +181,9 @@ macro_rules! wire_enums {
 wire_enums! {
     ContentKind { Blob = Blob, Manifest = Manifest }
     Effect {
-        Allow = Allow, Deny = Deny, Warn = Warn, Replace = Replace, Pin = Pin, Cooldown = Cooldown
+        Allow = Allow, Deny = Deny, Warn = Warn, Replace = Replace, Pin = Pin, Cooldown = Cooldown, Require = Require
     }
-    VerdictKind { Recalled = Recalled, Released = Released, Withdrawn = Withdrawn }
+    VerdictKind { Recalled = Recalled, Released = Released, Withdrawn = Withdrawn, Passed = Passed }
     OnError { Stop = Stop, Next = Next }
     OnNotFound { Stale = Stale, Gone = Gone }
     ProviderKind { Generic = Generic, GitLab = Gitlab, GitHub = Github, Kubernetes = Kubernetes }

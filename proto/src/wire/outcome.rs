@@ -86,6 +86,8 @@ refusals! {
     TokenTaken,
     FormerAdminToken,
     HasCleanupPolicy(group),
+    NoCheckRun,
+    TooManyCheckRuns(limit),
 }
 
 variant_by_variant! {
@@ -110,6 +112,7 @@ variant_by_variant! {
         [Ok(Outcome::SessionOpened(id))] = SessionOpened(id),
         [Ok(Outcome::Acquired(acquired))] = Acquired(acquired),
         [Ok(Outcome::Evicted(evicted))] = Evicted(evicted),
+        [Ok(Outcome::CheckClaimed(page))] = CheckClaimed(page),
         [Err(refusal)] = Refused(refusal),
     }
     to {

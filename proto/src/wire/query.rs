@@ -39,6 +39,8 @@ variant_by_variant! {
         [Query::Stories(query)] = Stories(query),
         [Query::Statistics(query)] = Statistics(query),
         [Query::Pullers(query)] = Pullers(query),
+        [Query::Checks(query)] = Checks(query),
+        [Query::Outboxes(group)] = Outboxes(group),
         [Query::Storage(query)] = Storage(query),
         [Query::Objects(query)] = Objects(query),
     }
@@ -64,6 +66,8 @@ variant_by_variant! {
         [QueryResponse::Stories(found)] = Stories(found),
         [QueryResponse::Statistics(page)] = Statistics(page),
         [QueryResponse::Pullers(page)] = Pullers(page),
+        [QueryResponse::Checks(page)] = Checks(page),
+        [QueryResponse::Outboxes(all)] = Outboxes(all),
         [QueryResponse::Images(view)] = Images(view),
         [QueryResponse::Storage(view)] = Storage(view),
         [QueryResponse::Objects(page)] = Objects(page),

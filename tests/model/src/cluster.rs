@@ -52,8 +52,19 @@ impl<'a, C: Cluster> Connections<'a, C> {
 
     /// Calls the management API as the admin.
     pub async fn call(&mut self, gateway: usize, method: &str, path: &str, fields: &Value) -> io::Result<Value> {
+        self.call_as(ADMIN_TOKEN, gateway, method, path, fields).await
+    }
+
+    pub async fn call_as(
+        &mut self,
+        token: &str,
+        gateway: usize,
+        method: &str,
+        path: &str,
+        fields: &Value,
+    ) -> io::Result<Value> {
         let request = Request::builder().method(method).uri(format!("/api/{path}"));
-        let request = request.header("private-token", ADMIN_TOKEN).header("content-type", "application/json");
+        let request = request.header("private-token", token).header("content-type", "application/json");
         let response = self.send(gateway, request, fields.to_string()).await?;
         if !response.status().is_success() {
             return Err(io::Error::other(format!("{method} {path}: {} {:?}", response.status(), response.body())));

@@ -16,6 +16,7 @@ pub(crate) const TEAMS: [&str; 2] = ["shop", "data"];
 pub(crate) const REGISTRIES: [&str; 2] = ["laptops", "runners"];
 /// The host that this upstream stands for.
 pub(crate) const HOST: &str = "ruled.example";
+pub(crate) const CHECK: &str = "signed";
 /// A round has one change, and then a pull of each repository by each team. The teams use different registries.
 pub(crate) const ROUNDS: usize = 12;
 pub(crate) const ROUND: Seconds = 4.0;
@@ -36,6 +37,8 @@ pub(crate) enum Effect {
         delay: Seconds,
         is_strict: bool,
     },
+    /// The check [`CHECK`].
+    Require,
 }
 
 /// A rule for the tag of a repository.
@@ -75,6 +78,8 @@ pub(crate) struct RuledPull {
     pub rules: Vec<Rule>,
     /// When the upstream first named each image for the tag of a repository, the newest last.
     pub seen: Vec<(Repository, usize, Seconds)>,
+    /// When the worker reported that an image has passed.
+    pub passes: Vec<(usize, Seconds)>,
 }
 
 fn other(repository: Repository) -> Repository {
@@ -88,8 +93,9 @@ impl Effect {
             Self::Allow | Self::Replace | Self::Deny => 0,
             Self::Pin(_) => 1,
             Self::Cooldown { .. } => 2,
-            Self::Release(image) => 3 + 2 * image,
-            Self::Recall(image) => 4 + 2 * image,
+            Self::Require => 3,
+            Self::Release(image) => 4 + 2 * image,
+            Self::Recall(image) => 5 + 2 * image,
         }
     }
 }
@@ -111,6 +117,8 @@ impl Rule {
             Effect::Recall(pick(random, images)),
             cooldown,
             cooldown,
+            Effect::Require,
+            Effect::Require,
         ];
         let effect = pick(random, &effects);
         // A pin holds at once, for all teams and in all registries.
@@ -142,6 +150,7 @@ impl Rule {
             Effect::Deny => json!({ "effect": "deny", "tag": "v1" }),
             Effect::Replace => json!({ "effect": "replace", "tag": "v1", "instead": instead }),
             Effect::Pin(image) => json!({ "effect": "pin", "tag": "v1", "digest": digest(image) }),
+            Effect::Require => json!({ "effect": "require", "check": CHECK }),
             Effect::Release(_) | Effect::Recall(_) => return None,
             Effect::Cooldown { delay, is_strict } => {
                 json!({ "effect": "cooldown", "delay": format!("{delay}s"), "strict": is_strict })
@@ -241,10 +250,14 @@ impl RuledPull {
                 _ => (Seconds::NEG_INFINITY, false),
             };
         let has = |effect| self.in_force(repository, at).any(|rule| rule.effect == effect);
-        let is_old = |&&&(_, image, seen_at): &&&(_, usize, Seconds)| {
-            !self.is_recalled(image) && (seen_at + delay <= at.min(confirmed) || has(Effect::Release(image)))
+        let has_passed = |image| self.passes.iter().any(|pass| pass.0 == image && pass.1 <= at);
+        let is_usable = |image| {
+            !self.is_recalled(image) && (!has(Effect::Require) || has_passed(image) || has(Effect::Release(image)))
         };
-        let first = Some(history.first()?).filter(|seen| !is_strict && !self.is_recalled(seen.1));
+        let is_old = |&&&(_, image, seen_at): &&&(_, usize, Seconds)| {
+            is_usable(image) && (seen_at + delay <= at.min(confirmed) || has(Effect::Release(image)))
+        };
+        let first = Some(history.first()?).filter(|seen| !is_strict && is_usable(seen.1));
         let image = match self.digest {
             None => history.iter().rfind(is_old).or(first).map(|seen| seen.1),
             Some(image) => {
@@ -293,8 +306,8 @@ impl RuledPull {
 
 impl fmt::Display for RuledPull {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { began, ended, team, registry, repository, digest, outcome, rules, seen, .. } = self;
+        let Self { began, ended, team, registry, repository, digest, outcome, rules, seen, passes, .. } = self;
         write!(f, "{began:.3}..{ended:.3} {team} pulls {repository} {digest:?} in {registry}: {outcome:?}")?;
-        write!(f, ", by {rules:?} after {seen:?}")
+        write!(f, ", by {rules:?} after {seen:?} and the passes {passes:?}")
     }
 }

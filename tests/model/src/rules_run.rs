@@ -1,18 +1,21 @@
 //! Plays the part of a run that [`crate::rules`] judges.
 
 use std::io;
+use std::sync::Mutex;
 use std::time::{Duration, UNIX_EPOCH};
 
 use http::Request;
-use rand::RngExt as _;
 use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Connections, GATEWAYS};
 use crate::history::{Meaning, Target};
 use crate::plan::{Disturbance, Product, RegistryChange, SignIn, pick};
 use crate::registry::{Registry, header};
-use crate::rules::{HOST, OUTAGE_ROUNDS, Outcome, REGISTRIES, ROUND, ROUNDS, Rule, RuledPull, TEAMS, verdict_change};
+use crate::rules::{
+    CHECK, HOST, OUTAGE_ROUNDS, Outcome, REGISTRIES, ROUND, ROUNDS, Rule, RuledPull, TEAMS, verdict_change,
+};
 use crate::settings::{REPOSITORIES, Repository, Seconds};
 use crate::world::{State, World};
 
@@ -23,10 +26,46 @@ struct Run<'a, C> {
     upstream: usize,
     rules: Vec<Rule>,
     is_in_outage: bool,
+    passes: &'a Passes,
 }
+
+type Passes = Mutex<Vec<(usize, Seconds)>>;
 
 /// Returns all pulls.
 pub(crate) async fn play(world: &World, cluster: &impl Cluster, random: &mut StdRng) -> io::Result<Vec<RuledPull>> {
+    let (passes, of_worker) = (Passes::default(), StdRng::from_rng(random));
+    tokio::select! {
+        biased;
+        pulls = play_rounds(world, cluster, random, &passes) => pulls,
+        Err(error) = work(world, cluster, of_worker, &passes) => Err(error),
+    }
+}
+
+/// The worker of the check. Each run passes by chance, so an image that has failed may pass later.
+async fn work(world: &World, cluster: &impl Cluster, mut random: StdRng, passes: &Passes) -> io::Result<()> {
+    let mut connections = Connections::new(cluster);
+    let fields = json!({ "name": CHECK, "group_id": 1, "role": "reader", "check": CHECK });
+    let created = connections.call(0, "POST", "v1/tokens", &fields).await?;
+    let token = created["token"].as_str().unwrap_or_default();
+    loop {
+        let mut task = connections.call_as(token, 0, "POST", "v1/checks/claim", &json!({ "check": CHECK })).await?;
+        let Some(image) = task["digest"].as_str().and_then(|digest| world.state().catalog.find(digest)) else {
+            world.wait_until(world.now() + ROUND / 16.0).await;
+            continue;
+        };
+        let has_passed = random.random_bool(0.6);
+        passes.lock().expect("no holder panics").extend(has_passed.then(|| (image, world.now())));
+        task = json!({ "name": task["name"], "digest": task["digest"], "has_passed": has_passed });
+        connections.call_as(token, 0, "POST", "v1/checks/report", &task).await?;
+    }
+}
+
+async fn play_rounds(
+    world: &World,
+    cluster: &impl Cluster,
+    random: &mut StdRng,
+    passes: &Passes,
+) -> io::Result<Vec<RuledPull>> {
     let (upstream, url) = {
         let mut state = world.state();
         let product = Product { sign_in: SignIn::Open, budget: None, ..state.history.products[0] };
@@ -36,7 +75,7 @@ pub(crate) async fn play(world: &World, cluster: &impl Cluster, random: &mut Std
         found
     };
     let mut run =
-        Run { world, connections: Connections::new(cluster), upstream, rules: Vec::new(), is_in_outage: false };
+        Run { world, connections: Connections::new(cluster), upstream, rules: Vec::new(), is_in_outage: false, passes };
     let path = "v4/groups/default/-/virtual_registries/container/registries";
     let created = run.call("POST", path, json!({ "name": REGISTRIES[0] })).await?;
     // Rules have dates in whole seconds of the cluster's clock.
@@ -171,6 +210,7 @@ impl<C: Cluster> Run<'_, C> {
             is_in_outage,
             rules,
             seen,
+            passes: self.passes.lock().expect("no holder panics").clone(),
         })
     }
 

@@ -1,5 +1,5 @@
 //! The management commands. Each has a module of the same name, except that `logout`, `ui` and the docker credential
-//! helper are in `login`.
+//! helper are in `login`, `team` and `webhook` in `group`, and `check` in `rule`.
 
 pub(crate) mod adoption;
 pub(crate) mod apply;

@@ -36,7 +36,7 @@ pub enum Command {
     },
     /// Remove the pin of a tag
     Unpin(Image),
-    /// Serve a digest that a cooldown holds, from now on
+    /// Serve a digest that a cooldown or a check holds, from now on
     Release {
         #[command(flatten)]
         image: Image,
@@ -143,11 +143,15 @@ fn held_digest<'a>(explained: &'a Explanation, start: Option<&String>) -> Result
     // The first digest at a host is served, but held for a name that another upstream has had before.
     let is_held = |seen: &&TagDigest| match seen.verdict {
         Some(verdict) => verdict == VerdictKind::Withdrawn && start.is_some(),
-        None => seen.held_until.is_some() || (history.len() == 1 && explained.by_rules.selected_by.is_some()),
+        None => {
+            seen.held_until.is_some()
+                || seen.missing_check.is_some()
+                || (history.len() == 1 && explained.by_rules.selected_by.is_some())
+        }
     };
     seen.filter(is_held).map(|seen| &seen.digest).or(by_digest).ok_or_else(|| {
         anyhow!(
-            "no cooldown holds this digest of {}; `roadstead image warm` looks for a new one, and --team selects \
+            "no cooldown or check holds this digest of {}; `roadstead image warm` looks for a new one, and --team selects \
              the rules of a team",
             name(explained)
         )
@@ -160,7 +164,10 @@ fn change(command: &Command, explained: &Explanation) -> Result<Option<RuleChang
     let (reason, until) = (reason.as_str(), until.as_deref().unwrap_or_default());
     let history = &explained.by_rules.history;
     let served = history.iter().position(|seen| Some(&seen.digest) == explained.digest.as_ref()).unwrap_or(0);
-    let before = history.iter().skip(served + 1).find(|seen| seen.held_until.is_none() && !seen.is_blocked());
+    let before = history
+        .iter()
+        .skip(served + 1)
+        .find(|seen| seen.held_until.is_none() && seen.missing_check.is_none() && !seen.is_blocked());
     let digest = match (digest, explained.pin().and_then(|pin| pin.digest.as_ref())) {
         (Some(start), _) => &named(explained, start)?.digest,
         // The pinned digest is kept, so that repeating the command does not roll the tag back further.
@@ -213,6 +220,7 @@ fn history(explained: &Explanation) -> String {
             is_served.then(|| "served".to_owned()),
             held,
             seen.verdict.map(|kind| kind.to_string()),
+            seen.missing_check.as_ref().map(|check| format!("has not passed {}", cell(check))),
         ];
         vec![cell(&seen.digest), time(&seen.first_seen_at), states.into_iter().flatten().collect::<Vec<_>>().join(", ")]
     };

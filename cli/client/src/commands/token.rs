@@ -57,6 +57,9 @@ pub enum Command {
         /// Its permissions
         #[arg(long, value_parser = named(Role::ALL, Role::name), default_value = "reader")]
         role: Role,
+        /// Make it the token of a worker, which may do nothing but run this check
+        #[arg(long, value_name = "NAME", conflicts_with = "role")]
+        check: Option<String>,
         /// Time until it expires, or `never`
         #[arg(long, value_name = "DURATION", default_value = "90d", value_parser = lifetime)]
         expires_in: Lifetime,
@@ -94,12 +97,13 @@ pub async fn run(api: &Api, command: Command) -> Result {
                 "No tokens; create one with `roadstead token create NAME`.",
             )
         }
-        Command::Create { name, group, role, expires_in } => {
+        Command::Create { name, group, role, check, expires_in } => {
             let fields = TokenSpec {
                 token: None,
                 name,
                 group_id: group,
                 role,
+                check,
                 expires_at: None,
                 expires_in_seconds: expires_in.map(seconds),
             };
@@ -107,12 +111,17 @@ pub async fn run(api: &Api, command: Command) -> Result {
             // request may fail between its creation and its output.
             let names = Names::of_groups(api).await?;
             let created = api.call("create the token", v1::CREATE_TOKEN.fields(&fields)).await?;
-            let text = format!(
-                "\nSign in with the token as the password:\n\n  docker login --username ci {}\n\n\
-                 The token, which is not shown again:\n\n{}\n",
-                shell_word(api.host()),
-                cell(&created.token)
-            );
+            let usage = match &created.common.check {
+                Some(check) => format!(
+                    "Give it to the worker as ROADSTEAD_TOKEN:\n\n  roadstead check run {} -- PROGRAM …",
+                    cell(check)
+                ),
+                None => format!(
+                    "Sign in with the token as the password:\n\n  docker login --username ci {}",
+                    shell_word(api.host())
+                ),
+            };
+            let text = format!("\n{usage}\n\nThe token, which is not shown again:\n\n{}\n", cell(&created.token));
             CommandOutput::new(properties(&names.columns(&COLUMNS), &created.common), created.into_json()).and(&text)
         }
         Command::Revoke { token } => {
@@ -168,7 +177,7 @@ const COLUMNS: [NamedColumn<Token>; 7] = [
     ("ID", |token, _| cell(token.id)),
     ("GROUP", |token, names| names.group(token.group_id)),
     ("NAME", |token, _| cell(&token.name)),
-    ("ROLE", |token, _| cell(token.role)),
+    ("ROLE", |token, _| cell(token.permissions())),
     ("CREATED", |token, _| time(&token.created_at)),
     ("EXPIRES", |token, _| time_or(token.expires_at.as_ref(), "never")),
     ("USED", |token, _| time_or(token.last_used_at.as_ref(), "never")),

@@ -56,6 +56,14 @@ impl ApiError {
         matches!(self, Self::NotFound { .. })
     }
 
+    /// Whether the same request may succeed later. A load balancer without a gateway answers in its own way.
+    pub fn is_temporary(&self) -> bool {
+        matches!(
+            self,
+            Self::Unreachable { .. } | Self::ConnectionLost { .. } | Self::Failed { .. } | Self::NotRoadstead { .. }
+        )
+    }
+
     /// Maps an HTTP error response to an `ApiError`. `message` is the error text from the response body. `missing`
     /// describes the requested objects, and is used if the status is 404.
     pub(super) fn of_status(

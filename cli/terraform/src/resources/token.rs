@@ -21,8 +21,9 @@ impl Resource for Token {
             attributes: vec![
                 Attribute::group("The group that it has access to."),
                 Attribute::of(&spec::TOKEN, "name").replaces(),
-Attribute::of(&spec::TOKEN, "role").default(Role::Reader.name()).replaces(),
-Attribute::of(&spec::TOKEN, "expires_at").replaces(),
+                Attribute::of(&spec::TOKEN, "role").default(Role::Reader.name()).replaces(),
+                Attribute::of(&spec::TOKEN, "check").replaces(),
+                Attribute::of(&spec::TOKEN, "expires_at").replaces(),
                 Attribute::write_only(
                     "token_wo",
                     "Its value: `rst_` and 32 to 128 random letters and digits. It is only sent when the token is created.",
@@ -72,6 +73,7 @@ Attribute::of(&spec::TOKEN, "expires_at").replaces(),
             "group_id": settings["group_id"],
             "name": settings["name"],
             "role": settings["role"],
+            "check": settings["check"],
             "expires_at": settings["expires_at"],
             "token": settings["token_wo"],
         });

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::failure::Failure;
 use crate::lifecycle::{Resource, Server, check_absent, existing};
 use crate::schema::{Attribute, Schema, Type};
-use crate::values::{Object, field, id};
+use crate::values::{Object, Values, field, id};
 
 pub(super) struct WarmUp;
 
@@ -17,15 +17,15 @@ impl WarmUp {
     /// creation time, so the result takes these fields from the registry.
     async fn of_registry(&self, server: &Server<'_>, mut registry: Object) -> Result<Option<Object>, Failure> {
         let id = id(&registry, "id");
-        let warm_up = server.get(v1::SHOW_WARM_UP.id(id)).await?.filter(|warm_up| !is_empty(field(warm_up, "images")));
+        let warm_up = server.get(v1::SHOW_WARM_UP.id(id)).await?.filter(|warm_up| !is_empty(warm_up));
         registry.insert("registry_id".to_owned(), id.into());
         Ok(warm_up.map(|warm_up| registry.into_iter().chain(warm_up).collect()))
     }
 }
 
-/// Whether the list of images is empty or missing. That is how the API reports that a registry pre-downloads no images.
-fn is_empty(images: &Value) -> bool {
-    images.as_array().is_none_or(Vec::is_empty)
+/// Whether nothing is downloaded. That is how the API reports that a registry has no warm-up.
+fn is_empty(warm_up: &Object) -> bool {
+    field(warm_up, "images").as_array().is_none_or(Vec::is_empty) && field(warm_up, "pulled_days").is_null()
 }
 
 /// Whether the text is a plain image name. The API also accepts a pasted pull command, but the provider does not,
@@ -35,9 +35,6 @@ fn is_image(text: &str) -> bool {
 }
 
 fn parse_images(images: &Value) -> Result<Value, String> {
-    if is_empty(images) {
-        return Err("must have at least one image; remove the resource to download none".to_owned());
-    }
     let mut numbered = (1..).zip(images.as_array().into_iter().flatten());
     match numbered.find(|(_, image)| !image.as_str().is_some_and(is_image)) {
         Some((number, _)) => Err(format!("item {number} is no image; write it as for docker pull, such as nginx:1.27")),
@@ -56,9 +53,17 @@ impl Resource for WarmUp {
                 Attribute::of(&spec::WARM_UP, "images").parser(parse_images),
                 Attribute::of(&spec::WARM_UP, "platforms"),
                 Attribute::of(&spec::WARM_UP, "every_hours"),
+                Attribute::of(&spec::WARM_UP, "pulled_days"),
                 Attribute::id("The ID of its registry."),
             ],
         }
+    }
+
+    fn check_plan(&self, _: Option<&Object>, planned: &Values, _: &Values) -> Result<(), Failure> {
+        if ["images", "pulled_days"].iter().all(|name| planned.known.contains_key(*name)) && is_empty(&planned.known) {
+            return Err(Failure::invalid("images", "must have at least one image, unless pulled_days is set"));
+        }
+        Ok(())
     }
 
     async fn list(&self, server: &Server<'_>) -> Result<Vec<Object>, Failure> {
@@ -88,7 +93,12 @@ impl Resource for WarmUp {
         _prior: &Object,
         settings: &Object,
     ) -> Result<Object, Failure> {
-        let fields = json!({ "images": settings["images"], "platforms": settings["platforms"], "every_hours": settings["every_hours"] });
+        let fields = json!({
+            "images": settings["images"],
+            "platforms": settings["platforms"],
+            "every_hours": settings["every_hours"],
+            "pulled_days": settings["pulled_days"],
+        });
         server.send(v1::SCHEDULE_WARM_UP.id(id).unchecked_fields(fields)).await
     }
 

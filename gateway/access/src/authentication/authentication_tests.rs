@@ -37,6 +37,7 @@ const NOW: Timestamp = Timestamp(1_000_000);
 
 fn token() -> Token {
     Token {
+        check: None,
         id: TokenId(1),
         name: "ci".into(),
         hash: TokenHash::of("rst_good"),

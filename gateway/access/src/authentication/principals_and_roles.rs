@@ -5,6 +5,7 @@ use super::jwt::{Admission, Subject, VerifiedJwt};
 use roadstead_api::PrincipalLine;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::{ClaimRuleId, GroupId, RegistryId, TokenId};
+use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::configuration::token::{Role, Token};
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::time::Timestamp;
@@ -186,6 +187,11 @@ impl AuthenticatedPrincipal {
         }
     }
 
+    /// The check, if the principal is its worker.
+    pub fn check(&self) -> Option<&CheckName> {
+        self.token()?.check.as_ref()
+    }
+
     /// The version of the sign-in settings under which the CI job or person signed in. `None` for a stored access
     /// token.
     pub fn admission(&self) -> Option<Admission> {
@@ -225,6 +231,10 @@ impl AuthenticatedPrincipal {
 }
 
 impl Principal {
+    pub fn is_worker(&self) -> bool {
+        matches!(self, Self::Authenticated(principal) if principal.check().is_some())
+    }
+
     /// The principal's name in logs and audit records.
     pub fn name(&self) -> PrincipalName<'_> {
         match self {

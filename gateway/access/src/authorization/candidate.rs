@@ -63,6 +63,8 @@ pub struct Candidates {
     pub denial: Option<Arc<Denial>>,
     /// The revision of the configuration that the list follows from.
     pub revision: Revision,
+    /// Whether the client is the worker of a check, whose pulls count as no use.
+    pub is_for_worker: bool,
     pub(super) now: Timestamp,
 }
 

@@ -16,6 +16,7 @@
 //! - A denied image stays on the list of a tag, so that a denial never hands the name to the next upstream.
 //! - A client requests the layers of a replacement under the original name. So a request by digest also has all
 //!   replacements of the name as candidates.
+//! - The worker of a check gets only digests and signatures, of the images for which a rule requires its check.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -49,7 +50,13 @@ pub fn candidates(
     now: Timestamp,
 ) -> Result<Candidates, NoCandidate> {
     let registry = access.registry;
-    let rules = registry.rules_for(|| access.account(), now);
+    let rules = match access.check() {
+        None => registry.rules_for(|| access.account(), now),
+        Some(_) if request.digest().is_none() => return Err(NoCandidate::Denied(Arc::new(Denial::of_worker()))),
+        Some(check) => ClientRules::of_all_clients(&registry.rules, now)
+            .with_verdicts(registry.verdicts.clone())
+            .for_worker(check, Some(&registry.registry.name)),
+    };
     let mut list = ListBuilder::new(registry, request.digest().is_some());
     let candidate = |(view, repository)| Candidate {
         permit: Permit::new(view, repository),
@@ -71,8 +78,16 @@ pub fn candidates(
         }
         candidates.push(candidate((registry.narrowed(Vec::new()), request.repository.clone())));
     }
-    let revision = access.revision;
-    Ok(Candidates { request, registry: Arc::clone(registry), list: candidates, denial: excluded, revision, now })
+    let (revision, is_for_worker) = (access.revision, access.check().is_some());
+    Ok(Candidates {
+        request,
+        registry: Arc::clone(registry),
+        list: candidates,
+        denial: excluded,
+        revision,
+        is_for_worker,
+        now,
+    })
 }
 
 /// The upstreams and repositories that a request may mean before the rules of the group apply, in order.
@@ -163,6 +178,10 @@ impl<'a> ListBuilder<'a> {
         for upstream in &view.upstreams {
             let name = upstream.full_name(repository);
             let of_image = rules.of_image(&name);
+            if of_image.is_uncovered() {
+                self.denied.get_or_insert_with(|| Arc::new(Denial::of_worker()));
+                continue;
+            }
             for rule in of_image.replacing().filter(|_| self.is_by_digest) {
                 let target = rule.replacement(&name).filter(|_| self.replacements.len() < limits::REPLACEMENTS_MAX);
                 if let Some(target) = target.filter(|target| self.replacements.iter().all(|(known, _)| known != target))

@@ -5,8 +5,9 @@ use std::fmt;
 use roadstead_api::REFUSED_BY_GROUP;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::configuration::rule::{Effect, GroupRule, Held, Refused, Rule, time_text};
+use roadstead_proto::configuration::rule::{CheckName, Effect, GroupRule, Held, Refused, Rule, time_text};
 use roadstead_proto::configuration::verdict::Verdict;
+use roadstead_proto::image::digest::Digest;
 use roadstead_proto::time::Timestamp;
 
 /// The maximum length of a rule's text in the statistics of refused pulls, in characters.
@@ -28,6 +29,20 @@ pub struct Denial {
     replacement: Option<String>,
     /// The recall or withdrawal, if that and no rule is the reason.
     verdict: Option<Box<Verdict>>,
+    /// Set if the rule requires a check.
+    pub unchecked: Option<Box<Unchecked>>,
+    is_of_worker: bool,
+}
+
+/// A digest that has not passed a check.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unchecked {
+    pub digest: Digest,
+    pub check: CheckName,
+    /// The last line of the program's output, if the check has failed.
+    pub failure: Option<String>,
+    /// Whether the check was asked for so recently that a pull should wait for its result.
+    pub is_imminent: bool,
 }
 
 /// Identifies the rule that refused a pull, for the statistics of refused pulls.
@@ -64,6 +79,10 @@ impl Denial {
         match refused {
             Refused::Held(held) => Self::of_cooldown(held, source),
             Refused::Unconfirmed(rule) => Self::of_group(rule, Some(source)),
+            Refused::Unchecked(rule, digest) => {
+                let unchecked = |check| Box::new(Unchecked { digest, check, failure: None, is_imminent: false });
+                Self { unchecked: rule.rule.check.clone().map(unchecked), ..Self::of_group(rule, Some(source)) }
+            }
             Refused::Blocked(verdict) => {
                 Self { source: Some(source), verdict: Some(Box::new(verdict.clone())), ..Self::default() }
             }
@@ -74,6 +93,10 @@ impl Denial {
     /// has that digest.
     pub fn of_pin(rule: &GroupRule) -> Self {
         Self::of_group(rule, None)
+    }
+
+    pub(super) fn of_worker() -> Self {
+        Self { is_of_worker: true, ..Self::default() }
     }
 
     pub fn is_of_group(&self) -> bool {
@@ -103,6 +126,9 @@ impl fmt::Display for Denial {
         if let Some(image) = &self.replacement {
             write!(f, "it is replaced by {image}, and ")?;
         }
+        if self.is_of_worker {
+            return f.write_str("the token of a worker pulls only by digest, and only the images that need its check");
+        }
         if let Some(verdict) = &self.verdict {
             return verdict.fmt(f);
         }
@@ -111,6 +137,10 @@ impl fmt::Display for Denial {
         let named = format!("rule {position} of {owner} ({rule})");
         match self.held_until {
             Some(until) => write!(f, "it is new, and held until {} by {named}", time_text(until))?,
+            None if let Some(Unchecked { digest, check, failure, .. }) = self.unchecked.as_deref() => match failure {
+                Some(line) => write!(f, "{digest} has failed the check `{check}` ({line}), which {named} requires")?,
+                None => write!(f, "{digest} waits for a worker to run the check `{check}`, which {named} requires")?,
+            },
             None if rule.effect == Effect::Replace => {
                 return write!(f, "{named} replaces it with an image that no upstream of the registry serves");
             }
@@ -128,7 +158,7 @@ impl fmt::Display for Denial {
         if let Some(instead) = &rule.instead {
             write!(f, "; use {instead} instead")?;
         }
-        if self.held_until.is_some() {
+        if self.held_until.is_some() || self.unchecked.is_some() {
             f.write_str("; a maintainer can end that with `roadstead tag release`")?;
         }
         Ok(())

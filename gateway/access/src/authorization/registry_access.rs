@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use roadstead_metadata::snapshot::{RegistryView, Snapshot};
 use roadstead_proto::configuration::registry::{Registry, RegistryId};
+use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::records::statistics::account_label;
 
@@ -57,6 +58,12 @@ impl<'a> RegistryAccess<'a> {
         Self { as_account, ..self }
     }
 
+    /// The check of a worker. Outside of its group, it is a client like any other.
+    pub(super) fn check(&self) -> Option<&CheckName> {
+        let Principal::Authenticated(signed) = self.principal else { return None };
+        signed.check().filter(|_| signed.group == self.registry.registry.group)
+    }
+
     /// The account that rules for teams are matched against. Account names are not unique across groups. A principal
     /// from outside the registry's group therefore counts as anonymous, so that it cannot match a rule for a team of
     /// the same name.
@@ -95,6 +102,7 @@ mod tests {
             role,
             created_at: Timestamp(0),
             expires_at: None,
+            check: None,
         })))
     }
 

@@ -60,11 +60,12 @@ impl<'a> RuleTrialReport<'a> {
     }
 
     /// Starts a dry run of `rule` against past pulls, as if it were added to the rules of `group`. If `rule` has a
-    /// future start date, all rules are evaluated as of that date.
+    /// future start date, all rules are evaluated as of that date. A `require` rule applies to the tags that are `unchecked`.
     pub fn of_group(
         configuration: &'a Configuration,
         group: &Group,
         rule: &'a Rule,
+        unchecked: HashSet<(String, Option<String>)>,
         now: Timestamp,
     ) -> Result<Self, RulesError> {
         let at = rule.from.map_or(now, |from| from.max(now));
@@ -75,13 +76,15 @@ impl<'a> RuleTrialReport<'a> {
         let teams = group.teams.clone();
         let applies = move |AccountPulls { image, registry, account, .. }: &AccountPulls| {
             let registry = configuration.registry(*registry).map_or("", |registry| &registry.name);
-            let rules = ClientRules::new(&rules, &teams, registry, || account.clone(), at)
-                .of_image(&full_name(configuration, image));
+            let name = full_name(configuration, image);
+            let rules = ClientRules::new(&rules, &teams, registry, || account.clone(), at).of_image(&name);
             let tag = image.tag.as_ref();
             let deciding = match rule.effect {
                 Effect::Deny | Effect::Replace => rules.denying_or_replacing(tag),
                 _ if rules.denying_or_replacing(tag).is_some() => None,
                 Effect::Pin => tag.and_then(|tag| rules.pin(tag)).map(|pin| pin.rule),
+                Effect::Require if !unchecked.contains(&(name, tag.map(ToString::to_string))) => None,
+                Effect::Require => rules.required(tag, at).map(|(one, _)| one).find(|one| one.rule == *rule),
                 effect => rules.deciding(effect, tag, at),
             };
             deciding.is_some_and(|deciding| deciding.rule == *rule)

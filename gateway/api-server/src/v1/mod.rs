@@ -26,6 +26,8 @@ pub(super) fn routes() -> Vec<Route> {
         diagnosis::last_pull_and_deletion::routes(),
         reports::who_pulled::routes(),
         maintenance::recall_and_release::routes(),
+        maintenance::checks::routes(),
+        settings::webhooks::routes(),
         settings::registries::routes(),
         settings::rules::routes(),
         reports::storage::routes(),

@@ -150,7 +150,17 @@ impl<'a> ManifestOutline<'a> {
 /// Whether all layers of a manifest are signatures, attestations or bills of materials. The field
 /// `subject` proves nothing, because a publisher can add it to any image.
 pub fn is_statement(bytes: &[u8]) -> bool {
-    ManifestOutline::of(bytes).is_statement()
+    ManifestOutline::of(bytes).is_statement() && !has_ambiguous_field(bytes)
+}
+
+/// Whether a client in Go, which accepts field names in any case, may find other layers than this module does.
+fn has_ambiguous_field(bytes: &[u8]) -> bool {
+    let manifest = serde_json::from_slice::<serde_json::Value>(bytes).unwrap_or_default();
+    let objects = manifest["layers"].as_array().into_iter().flatten().chain([&manifest]);
+    objects.filter_map(|object| object.as_object()).flat_map(|object| object.keys()).any(|key| {
+        let is_variant = |name: &&str| key != name && key.eq_ignore_ascii_case(name);
+        !key.is_ascii() || ["layers", "manifests", "mediaType"].iter().any(is_variant)
+    })
 }
 
 /// Whether the manifest names the configuration of an image or a chart. Then a client may run it, whatever its layers
@@ -242,6 +252,14 @@ mod tests {
     use super::*;
 
     const DIGEST: &str = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+
+    #[test]
+    fn an_image_cannot_pose_as_a_signature_by_the_case_of_a_field() {
+        let layer = format!(r#""mediaType":"application/vnd.in-toto+json","digest":"{DIGEST}","size":1"#);
+        assert!(is_statement(format!(r#"{{"layers":[{{{layer}}}]}}"#).as_bytes()));
+        assert!(!is_statement(format!(r#"{{"layers":[{{{layer}}}],"Layers":[]}}"#).as_bytes()));
+        assert!(!is_statement(format!(r#"{{"layers":[{{{layer},"mediatype":"a"}}]}}"#).as_bytes()));
+    }
 
     #[test]
     fn indexes_signatures_and_attestations_are_not_images() {

@@ -26,6 +26,8 @@ pub enum Purpose {
     SignInAttempt,
     /// The code in a link that signs in to the web interface.
     SignInLink,
+    /// The address and the signing secret of a webhook.
+    Webhook,
 }
 
 impl Purpose {
@@ -36,6 +38,7 @@ impl Purpose {
             Self::Session => b"roadstead session v1",
             Self::SignInAttempt => b"roadstead sign-in attempt v1",
             Self::SignInLink => b"roadstead sign-in link v1",
+            Self::Webhook => b"roadstead webhook v1",
         }
     }
 }

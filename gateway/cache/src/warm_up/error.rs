@@ -46,6 +46,10 @@ pub enum WarmUpError {
     OtherOwner,
     #[error("deleted again to make room: the images take more than the storage budget")]
     Deleted,
+    #[error("left out, so that the rest of the upstream's rate limit remains for pulls")]
+    RateBudget,
+    #[error("the statistics could not be read: {0}")]
+    Statistics(String),
 }
 
 impl WarmUpError {

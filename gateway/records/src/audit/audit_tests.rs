@@ -133,6 +133,7 @@ async fn fixture_with(
 
 pub(super) fn ci() -> Principal {
     let token = Token {
+        check: None,
         id: TokenId(3),
         name: "ci".to_owned(),
         hash: TokenHash::of("rst_x"),

@@ -140,8 +140,10 @@ impl ClientRequestCounter {
 impl RequestObserver for ClientRequestCounter {
     fn observe(&mut self, records: &[&PullRecord], snapshot: &Snapshot) {
         // Requests for unknown registries are not counted: clients can invent any number of them, and each would add
-        // rows.
-        let records = records.iter().filter(|record| snapshot.registries.contains_key(&record.pull.registry));
+        // rows. Nor are those of workers, which would keep each checked image in use.
+        let records = records.iter().filter(|record| {
+            snapshot.registries.contains_key(&record.pull.registry) && !record.pull.principal.is_worker()
+        });
         let requests: Vec<_> = records.map(|record| self.lookups.count(record)).collect();
         let mut sums: HashMap<RequestLabels<'_>, Counts, SeededHasher> = HashMap::default();
         for request in &requests {

@@ -34,6 +34,7 @@ async fn token(world: &World, group: u64, text: &str) -> TokenId {
 
 async fn token_until(world: &World, group: u64, text: &str, expires_at: Option<Timestamp>) -> TokenId {
     let create = CreateToken {
+        check: None,
         name: text.parse().unwrap(),
         hash: TokenHash::of(text),
         group: GroupId(group),

@@ -16,6 +16,7 @@ use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
 use super::{ManagementWorld, v4};
+use crate::support::webhook_receiver::Receiver;
 use crate::support::world::{World, manifest};
 
 /// The objects that an endpoint accesses.
@@ -27,6 +28,8 @@ enum About {
     Everyone,
     /// The whole cluster; only for admins.
     Cluster,
+    /// The digests of a check; only for its workers, and for no role.
+    Check,
 }
 
 /// A call that succeeds once for every authorized role.
@@ -139,7 +142,19 @@ impl ManagementWorld {
         let address = json!({ "url": format!("http://127.0.0.1:1/{number}"), "name": format!("n{number}") });
         let name = json!({ "name": format!("n{number}") });
         match endpoint.id {
-            "R1" | "U1" | "G3" | "RU6" | "TE1" | "VE1" => of(group, None),
+            "R1" | "U1" | "G3" | "RU6" | "TE1" | "VE1" | "CH1" | "WH1" => of(group, None),
+            "CH2" => Case::new(About::Check, plain, Some(json!({ "check": "signed" }))),
+            "CH3" => Case::new(About::Check, plain, Some(json!({ "name": "a", "digest": "b" }))),
+            "WH2" | "WH3" | "WH4" => {
+                let webhook = json!({ "name": "chat", "address": Receiver::start().await.address });
+                self.admin().put(&format!("/api/v1/groups/{group}/webhooks"), webhook.clone()).await;
+                let path = filled(&group.to_string());
+                match endpoint.id {
+                    "WH3" => Case::new(About::Group, format!("{path}?name=chat"), None),
+                    "WH4" => of(group, Some(json!({ "name": "chat" }))),
+                    _ => of(group, Some(webhook)),
+                }
+            }
             "R2" => of(group, Some(name)),
             "R3" | "R5" | "R6" | "U3" | "VR2" => of(registry, None),
             "R4" => of(registry, Some(name)),
@@ -258,6 +273,7 @@ fn rule(provider: u64, group: u64) -> Value {
 fn expected(endpoint: &Operation, about: About, role: Option<Role>, group: u64) -> u16 {
     let Some(role) = role else { return 401 };
     let may = match about {
+        About::Check => false,
         _ if role == Role::Admin => true,
         About::Everyone => true,
         About::Cluster => false,
@@ -291,4 +307,17 @@ async fn every_role_has_exactly_its_permissions() {
         }
     }
     assert!(calls > 400, "{calls}");
+}
+
+#[tokio::test]
+async fn a_worker_can_call_nothing_but_the_endpoints_of_its_check() {
+    let office = ManagementWorld::open().await;
+    let token = office.worker_token("signed").await;
+    for endpoint in endpoints().into_iter().filter(|endpoint| !["CH2", "CH3"].contains(&endpoint.id)) {
+        let objects = office.objects(1).await;
+        let Case { path, body, .. } = office.case(&endpoint, 1, objects).await;
+        let reply = office.client(Some(token)).call(endpoint.method.clone(), &path, body).await;
+        assert_eq!(reply.status, 403, "{}: {:?}", endpoint.id, reply.body);
+        office.clear(objects).await;
+    }
 }

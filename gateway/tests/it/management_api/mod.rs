@@ -112,6 +112,13 @@ impl ManagementWorld {
         self.client(Some("rst_other_maintainer"))
     }
 
+    /// Creates the token of a worker of group 1.
+    pub(crate) async fn worker_token(&self, check: &str) -> &'static str {
+        let fields = json!({ "name": check, "group_id": 1, "role": "reader", "check": check });
+        let created = self.admin().post("/api/v1/tokens", fields).await;
+        created.body["token"].as_str().unwrap_or_else(|| panic!("{created:?}")).to_owned().leak()
+    }
+
     /// Creates an upstream of registry 1 at an address without a listener.
     pub(crate) async fn upstream(&self, name: &str) -> u64 {
         let body = json!({ "url": format!("http://127.0.0.1:1/{name}"), "name": name });

@@ -258,7 +258,8 @@ async fn the_failures_of_a_scheduled_run_are_shown_until_the_list_changes() {
     assert_eq!(save(&images[..1]).await["last_run"], Value::Null);
 
     let platforms = vec!["linux/amd64".to_owned()];
-    let late_result = WarmUp { images, platforms, every_hours: 24, last_run: Some(WarmUpRun::default()) };
+    let late_result =
+        WarmUp { pulled_days: None, images, platforms, every_hours: 24, last_run: Some(WarmUpRun::default()) };
     let update = UpdateRegistry { warm_up: Some(Some(late_result)), ..UpdateRegistry::of(RegistryId(1)) };
     office.world.meta.propose(Command::UpdateRegistry(update)).await.unwrap();
     assert_eq!(office.reader().get(PATH).await.body["images"], json!(["team/none:0"]));

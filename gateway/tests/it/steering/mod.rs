@@ -1,8 +1,10 @@
 //! The rules of a group: which image a client gets for a name.
 
+mod checks;
 mod cooldowns;
 mod denials;
 mod full_names;
+mod notices;
 mod pins;
 mod recalls;
 mod replacements;
@@ -16,6 +18,7 @@ use std::time::Duration;
 use reqwest::Method;
 use roadstead_api::Rule;
 use roadstead_proto::cache::object::EvictObjects;
+use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::registry::{RegionId, RegistryId, UpstreamId};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, UpdateRegistry};
@@ -126,11 +129,15 @@ impl ManagementWorld {
         index
     }
 
-    /// After a jump of the clock, the gateway accepts no token until it has heard from the metadata.
     async fn wait_days(&self, days: u32) {
-        self.world.clock.advance(days * DAY);
-        let update =
-            UpdateRegistry { description: Some(days.to_string().parse().ok()), ..UpdateRegistry::of(RegistryId(2)) };
+        self.wait(days * DAY).await;
+    }
+
+    /// After a jump of the clock, the gateway accepts no token until it has heard from the metadata.
+    async fn wait(&self, time: Duration) {
+        self.world.clock.advance(time);
+        let description = Some(self.world.clock.now().0.to_string().parse().ok());
+        let update = UpdateRegistry { description, ..UpdateRegistry::of(RegistryId(2)) };
         self.world.meta.propose(Command::UpdateRegistry(update)).await.unwrap();
         eventually("tokens are accepted", async || self.request_as(SHOP, "").await.status == 200).await;
     }

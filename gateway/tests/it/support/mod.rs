@@ -5,4 +5,5 @@ pub(crate) mod ci_system;
 pub(crate) mod front;
 pub(crate) mod lease_connection;
 mod recording;
+pub(crate) mod webhook_receiver;
 pub(crate) mod world;

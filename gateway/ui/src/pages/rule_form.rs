@@ -44,9 +44,9 @@ pub fn edit_address(registry: u64, rule: &Rule, effect: Effect) -> String {
     let image = rule.tag.as_ref().map_or_else(|| rule.image.clone(), |tag| format!("{}:{tag}", rule.image));
     let values = Fields::of("effect", effect).with("image", image).with("edited", rule);
     let (teams, strict) = (rule.teams.as_ref().map(|teams| teams.join(", ")), rule.strict.map(|_| "on".to_owned()));
-    let Rule { instead, reason, registry: only, from, until, digest, delay, .. } = rule;
-    let texts = [instead, reason, only, from, until, digest, delay, &teams, &strict];
-    let names = ["instead", "reason", "registry", "from", "until", "digest", "delay", "teams", "strict"];
+    let Rule { instead, reason, registry: only, from, until, digest, delay, check, .. } = rule;
+    let texts = [instead, reason, only, from, until, digest, delay, check, &teams, &strict];
+    let names = ["instead", "reason", "registry", "from", "until", "digest", "delay", "check", "teams", "strict"];
     let set = names.into_iter().zip(texts).filter_map(|(name, text)| Some((name, text.as_ref()?)));
     address(registry, &set.fold(values, |values, (name, text)| values.with(name, text)))
 }
@@ -83,6 +83,7 @@ fn parse(values: &Fields) -> Result<domain::Rule> {
         digest,
         delay,
         strict: values.has("strict"),
+        check: values.text("check"),
     };
     domain::Rule::parse(effect.into(), &fields).map_err(|error| field_error(&error))
 }
@@ -207,6 +208,10 @@ impl RulePage<'_> {
                 "Hold new images.".to_owned(),
                 "A tag answers with the newest digest that Roadstead has known for that long, so no pull fails.",
             ),
+            "require" => (
+                "Require a check.".to_owned(),
+                "A tag answers with the newest digest that has passed. A worker must run the check: see “roadstead check run”.",
+            ),
             _ if self.form.values.has("edited") => {
                 ("Edit the rule.".to_owned(), "Nothing changes until you add the rule.")
             }
@@ -221,7 +226,7 @@ impl RulePage<'_> {
     fn hidden(&self) -> impl Iterator<Item = (&str, &str)> {
         let fixed: &[&str] = match self.effect {
             "pin" => &["effect", "image", "digest", "page", "edited"],
-            "cooldown" => &["effect", "edited"],
+            "cooldown" | "require" => &["effect", "edited"],
             _ => &["edited"],
         };
         self.form.values.iter().filter(|(name, _)| fixed.contains(name))

@@ -66,7 +66,7 @@ pub(super) fn record_tag(
             }
             let moved = current.as_ref().is_none_or(|tag| tag.digest != *digest);
             let with_room =
-                before.clone().filter(|_| moved).map(|row| without_blocked_digest(context, row)).transpose()?;
+                before.clone().filter(|_| moved).map(|row| without_refused_digest(context, row)).transpose()?;
             let confirmed = TagEntry::confirmed(with_room.as_ref().or(before.as_ref()), *digest, upstream.epoch, now);
             let history = confirmed.history.confirmed(*digest, checked_at);
             let tag_entry = TagEntry { checked_at, history, upstream_etag: upstream_etag.clone(), ..confirmed };
@@ -108,14 +108,17 @@ pub(super) fn record_tag(
     Ok(())
 }
 
-/// Drops the oldest recalled or withdrawn digest of a full history, so that it keeps the one that the tag falls back to.
-fn without_blocked_digest(context: &Context<'_>, mut row: TagEntry) -> Result<TagEntry, ApplyError> {
-    let history = row.history.clone();
-    for blocked in history.iter().rev().filter(|_| history.len() == HISTORY_MAX) {
-        if !verdicts::blocking(context.rows, &blocked.digest)?.is_empty() {
-            row.history = row.history.iter().filter(|seen| *seen != blocked).copied().collect();
-            break;
-        }
+/// Drops a digest of a full history, so that it keeps the one that the tag falls back to: the oldest one that is recalled or
+/// withdrawn, or else one of a long series that has passed no check.
+fn without_refused_digest(context: &Context<'_>, mut row: TagEntry) -> Result<TagEntry, ApplyError> {
+    let mut verdicts = Vec::new();
+    for seen in row.history.iter().filter(|_| row.history.len() == HISTORY_MAX) {
+        verdicts.push(verdicts::of_digest(context.rows, &seen.digest)?);
+    }
+    let blocked = verdicts.iter().rposition(|all| all.iter().any(|one| one.kind.blocks()));
+    let passed = verdicts.iter().position(|all| all.iter().any(|one| one.check.is_some()));
+    if let Some(dropped) = blocked.or(passed.filter(|at| *at > HISTORY_MAX / 2).map(|at| at - 1)) {
+        row.history = row.history.iter().enumerate().filter(|(at, _)| *at != dropped).map(|(_, seen)| *seen).collect();
     }
     Ok(row)
 }

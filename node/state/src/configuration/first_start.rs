@@ -21,6 +21,7 @@ pub(crate) fn bootstrap(context: &mut Context<'_>, bootstrap: &Bootstrap) -> Res
     context.counters.last_group += 1;
     context.counters.last_registry += 1;
     let group = Group {
+        webhooks: Vec::new(),
         id: GroupId(context.counters.last_group),
         path: bootstrap.group_path.clone(),
         rules: GroupRules::default(),

@@ -45,7 +45,14 @@ pub(super) fn new(context: &mut Context<'_>, group: &GroupRef) -> Result<Group, 
             (free, path.as_str().to_owned())
         }
     };
-    Ok(Group { id, path, rules: GroupRules::default(), teams: Teams::default(), created_at: context.counters.now })
+    Ok(Group {
+        id,
+        path,
+        rules: GroupRules::default(),
+        teams: Teams::default(),
+        webhooks: Vec::new(),
+        created_at: context.counters.now,
+    })
 }
 
 pub(crate) fn create(context: &mut Context<'_>, path: &GroupPath) -> Result<Outcome, ApplyError> {
@@ -74,8 +81,10 @@ pub(crate) fn delete(context: &mut Context<'_>, id: GroupId) -> Result<Outcome, 
     for table in [Table::Groups, Table::CleanupPolicies] {
         context.rows.delete(table, &id_key(id.0))?;
     }
-    for (pin, _) in context.rows.scan(Table::Pins, &id_key(id.0), None, usize::MAX)? {
-        context.rows.delete(Table::Pins, &pin)?;
+    for table in [Table::Pins, Table::Outboxes] {
+        for (key, _) in context.rows.scan(table, &id_key(id.0), None, usize::MAX)? {
+            context.rows.delete(table, &key)?;
+        }
     }
     super::verdicts::remove_if(context, |verdict| verdict.group == Some(id))?;
     // The counter is advanced so that the id of the deleted group is never assigned again. A new group with that id

@@ -14,3 +14,4 @@ pub mod size_limit;
 pub(crate) mod tokens;
 pub(crate) mod upstreams;
 pub(crate) mod verdicts;
+pub(crate) mod webhooks;

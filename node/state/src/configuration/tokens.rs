@@ -39,6 +39,7 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateToken) -> Result<
         role: create.role,
         created_at: context.counters.now,
         expires_at: create.expires_at,
+        check: create.check.clone(),
     };
     size_limit::check(context, None, None, &token)?;
     context.store_change(&token)?;
@@ -123,6 +124,7 @@ pub(crate) fn put(context: &mut Context<'_>, put: &PutToken) -> Result<Outcome, 
         role: put.role,
         created_at,
         expires_at: put.expires_at,
+        check: None,
     };
     context.store_change(&token)?;
     Ok(Outcome::Done)

@@ -37,7 +37,9 @@ pub(crate) fn change(
     }
     let remove: BTreeSet<_> = remove.iter().collect();
     let is_removed = |one: &Verdict| {
-        one.group == group && one.cause.iter().chain([&one.digest]).any(|digest| remove.contains(digest))
+        one.group == group
+            && one.check.is_none()
+            && one.cause.iter().chain([&one.digest]).any(|digest| remove.contains(digest))
     };
     let mut new = NewRows::new();
     for (key, verdict) in add.iter().map(|one| (table::verdict_key(one), one.clone())).chain(extension.caused) {
@@ -67,8 +69,11 @@ pub(super) fn remove_if(context: &mut Context<'_>, selects: impl Fn(&Verdict) ->
 
 /// The verdicts of all groups that keep a digest from being served.
 pub(crate) fn blocking(rows: &dyn Rows, digest: &Digest) -> Result<Vec<Verdict>, RowsError> {
-    let all: Vec<Verdict> = load_all(rows, Table::Verdicts, &table::digest_prefix(digest))?;
-    Ok(all.into_iter().filter(|one| one.kind != VerdictKind::Released).collect())
+    Ok(of_digest(rows, digest)?.into_iter().filter(|one| one.kind.blocks()).collect())
+}
+
+pub(crate) fn of_digest(rows: &dyn Rows, digest: &Digest) -> Result<Vec<Verdict>, RowsError> {
+    load_all(rows, Table::Verdicts, &table::digest_prefix(digest))
 }
 
 /// Extends the recalls of a manifest that has just been cached, and those of its platforms.

@@ -25,6 +25,7 @@ const GROUP: GroupId = GroupId(1);
 pub(super) async fn tokens_are_created_used_and_revoked<S: MetaStore + Leases>(store: &S) {
     store.propose(two_upstreams()).await.expect("bootstrap");
     let create = Command::CreateToken(CreateToken {
+        check: None,
         name: "ci".parse().expect("a name"),
         hash: TokenHash::of("rst_ci"),
         group: GROUP,

@@ -217,7 +217,8 @@ pub fn pin_key(group: GroupId, pin: &Rule) -> Vec<u8> {
 /// Key of `Table::Verdicts`. It begins with the [`digest_prefix`].
 pub fn verdict_key(verdict: &Verdict) -> Vec<u8> {
     let key = Key::default().digest(&verdict.digest).id(verdict.group.map_or(0, |group| group.0));
-    verdict.cause.iter().fold(key.text(verdict.name.as_deref().unwrap_or_default()), Key::digest).0
+    let key = verdict.cause.iter().fold(key.text(verdict.name.as_deref().unwrap_or_default()), Key::digest);
+    verdict.check.iter().fold(key, |key, check| key.text(check.as_str())).0
 }
 
 /// Key of `Table::Parents`: the tag or index `parent` leads to `manifest`.

@@ -32,6 +32,7 @@ fn groups() -> World {
 
 fn create_token(group: GroupId, name: &str, text: &str) -> Command {
     Command::CreateToken(CreateToken {
+        check: None,
         name: name.parse().unwrap(),
         hash: TokenHash::of(text),
         group,
@@ -64,6 +65,7 @@ fn a_created_token_has_the_requested_settings() {
     assert_eq!(applied.outcome, Ok(Outcome::TokenCreated(TokenId(1))));
     assert_eq!(applied.changes[0].kind, Changed::Configuration, "gateways are notified");
     let expected = Token {
+        check: None,
         id: TokenId(1),
         name: "ci".to_owned(),
         hash: TokenHash::of("rst_a"),

@@ -217,6 +217,7 @@ fn rows() {
     golden.add(&LostGateway { gateway: "g".to_owned(), at: 1, is_back: true });
     let rules = group_rules(&["deny ** in a"]);
     golden.add(&Group {
+        webhooks: Vec::new(),
         id: GroupId(1),
         path: "b".to_owned(),
         rules,
@@ -470,6 +471,7 @@ fn commands_of_the_management_api() {
         warm_up: None,
     };
     let token = CreateToken {
+        check: None,
         name: "n".parse().unwrap(),
         hash: TokenHash([8; 32]),
         group: GroupId(1),

@@ -52,6 +52,7 @@ fn two_groups() -> (World, RegistryId, RegistryId) {
 /// Commands that add one object of every kind to the first group, except registries and upstreams.
 fn one_of_each_kind() -> [Command; 5] {
     let token = CreateToken {
+        check: None,
         name: "t".parse().unwrap(),
         hash: TokenHash([1; 32]),
         group: GroupId(1),

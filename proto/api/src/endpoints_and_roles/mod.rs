@@ -87,7 +87,9 @@ pub struct Operation {
     pub summary: &'static str,
     /// The role that a caller needs in the group (tenant) that owns the addressed object.
     pub role: Role,
-    /// Returns the schema of the parameters, which are in the query of a GET request and in the body of any other.
+    /// Whether it is for the tokens of workers. No other caller may use it, and workers may use no other endpoint.
+    pub is_for_workers: bool,
+    /// Returns the schema of the parameters, which are in the query of a GET or DELETE request, and in the body of any other.
     pub request: Option<fn() -> Value>,
     /// The names of the parameters that this endpoint requires although they are optional in the Rust type of the
     /// request.
@@ -137,6 +139,7 @@ impl<Id, Fields: JsonSchema, Response: JsonSchema> Endpoint<Id, Fields, Response
             path,
             summary,
             role: Role::Reader,
+            is_for_workers: false,
             // An endpoint without request fields has `Fields = ()`. The size identifies that case, because no other
             // request type is zero-sized.
             request: if size_of::<Fields>() == 0 { None } else { Some(schema_of::<Fields>) },
@@ -179,6 +182,11 @@ impl<Id, Fields: JsonSchema, Response: JsonSchema> Endpoint<Id, Fields, Response
     const fn role(mut self, role: Role) -> Self {
         self.operation.role = role;
         self
+    }
+
+    const fn for_workers(mut self) -> Self {
+        self.operation.is_for_workers = true;
+        self.role(Role::Reader)
     }
 
     /// Sets the status of a successful response.
@@ -280,7 +288,7 @@ impl<Id, Fields, Response> Clone for Endpoint<Id, Fields, Response> {
 impl Operation {
     /// Whether the endpoint has parameters in the body.
     pub fn takes_body(&self) -> bool {
-        self.request.is_some() && self.method != Method::GET
+        self.request.is_some() && !matches!(self.method, Method::GET | Method::DELETE)
     }
 
     /// Whether the response can be 404: an object does not exist, or belongs to another group.

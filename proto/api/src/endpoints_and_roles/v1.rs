@@ -5,14 +5,16 @@ use roadstead_proto::configuration::token::Role;
 
 use super::{Endpoint, Lines};
 use crate::{
-    Adoption, AdoptionQuery, AuditQuery, Caller, ClaimRule, ClaimRuleSpec, Cluster, DigestVerdict, Expiry, Explanation,
-    ExplanationQuery, FullRegistry, FullRegistryFields, FullUpstream, Garbage, GarbageFields, GitLab, GitLabChange,
-    Group, GroupName, GroupQuery, GroupSpec, IdentityProvider, IdentityProviderSpec, ImageDetails, ImageDetailsQuery,
-    ImagePurgeFields, ImageQuery, Images, Link, LoginToken, NewToken, PullLimitUse, Pulled, PulledQuery, Pullers,
-    PullersQuery, PurgedImage, Record, Refusals, Resealed, Rule, RuleChange, RuleList, RuleTrial, RuleTrialQuery,
-    Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SigningKey, Storage, StorageQuery, Teams,
-    Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage,
-    UsageQuery, VerdictChange, VerdictEffects, WarmUpFields, WarmUpSpec, WarmedImage, Why, WhyQuery,
+    Adoption, AdoptionQuery, AuditQuery, Caller, CheckClaim, CheckReport, CheckResult, CheckTask, ClaimRule,
+    ClaimRuleSpec, Cluster, DigestVerdict, Expiry, Explanation, ExplanationQuery, FullRegistry, FullRegistryFields,
+    FullUpstream, Garbage, GarbageFields, GitLab, GitLabChange, Group, GroupName, GroupQuery, GroupSpec,
+    IdentityProvider, IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images,
+    Link, LoginToken, NewToken, PullLimitUse, Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage, Record,
+    Refusals, Resealed, Rule, RuleChange, RuleList, RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp,
+    Scrub, Secrets, SharedLinkFields, SigningKey, Storage, StorageQuery, Teams, Token, TokenSpec, Traffic,
+    TrafficFilter, TrafficQuery, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VerdictChange,
+    VerdictEffects, WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookName, WebhookSecret, WebhookSpec, Why,
+    WhyQuery,
 };
 
 // Groups, and the caller.
@@ -93,6 +95,30 @@ pub const LIST_VERDICTS: Endpoint<GroupName, (), Vec<DigestVerdict>> =
         .paginated();
 pub const CHANGE_VERDICTS: Endpoint<GroupName, VerdictChange, VerdictEffects> =
     Endpoint::patch("VE2", "/api/v1/groups/{id}/verdicts", "Recall or release digests, or undo that");
+
+// Checks and webhooks.
+
+pub const LIST_CHECKS: Endpoint<GroupName, (), Vec<CheckResult>> =
+    Endpoint::get("CH1", "/api/v1/groups/{id}/checks", "List the checks of digests, those that have not passed first")
+        .paginated();
+pub const CLAIM_CHECK: Endpoint<(), CheckClaim, Option<CheckTask>> =
+    Endpoint::post("CH2", "/api/v1/checks/claim", "Take the next digest of a check, if any is due")
+        .for_workers()
+        .success(StatusCode::OK);
+pub const REPORT_CHECK: Endpoint<(), CheckReport, ()> =
+    Endpoint::post("CH3", "/api/v1/checks/report", "Report that a check still runs, or its result")
+        .for_workers()
+        .may_be_missing()
+        .success(StatusCode::NO_CONTENT);
+pub const LIST_WEBHOOKS: Endpoint<GroupName, (), Vec<Webhook>> =
+    Endpoint::get("WH1", "/api/v1/groups/{id}/webhooks", "List the webhooks of a group").role(Role::Maintainer);
+pub const PUT_WEBHOOK: Endpoint<GroupName, WebhookSpec, WebhookSecret> =
+    Endpoint::put("WH2", "/api/v1/groups/{id}/webhooks", "Add or replace a webhook").requires(&["address"]);
+pub const DELETE_WEBHOOK: Endpoint<GroupName, WebhookName, ()> =
+    Endpoint::delete("WH3", "/api/v1/groups/{id}/webhooks", "Delete a webhook");
+pub const TEST_WEBHOOK: Endpoint<GroupName, WebhookName, ()> =
+    Endpoint::post("WH4", "/api/v1/groups/{id}/webhooks/test", "Send a test message to a webhook")
+        .success(StatusCode::NO_CONTENT);
 
 // Tokens and keys.
 

@@ -256,7 +256,7 @@ impl RuleTrial {
     /// The result of testing a rule against past pulls, as one sentence without its full stop.
     pub fn summary(&self, effect: Effect) -> String {
         let verb = match effect {
-            Effect::Deny => "refused",
+            Effect::Deny | Effect::Require => "refused",
             Effect::Replace => "replaced the image in",
             Effect::Warn => "warned in",
             Effect::Allow | Effect::Pin | Effect::Cooldown => "applied to",

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::story::{Step, Story};
-use crate::{Effect, Role, Rule, Time, UpstreamFailure, VerdictKind};
+use crate::{CheckResult, Effect, Role, Rule, Time, UpstreamFailure, VerdictKind};
 
 /// The predicted outcome of a pull.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -85,13 +85,14 @@ impl Explanation {
 pub struct RuleOutcome {
     /// The full name and tag of the requested image, if a rule replaces it.
     pub replaces: Option<String>,
-    /// The rule that selects the tag's digest: a pin, or a cooldown (which delays new digests); null without such a
-    /// rule.
+    /// The rule that selects the tag's digest: a pin, a cooldown or a check; null without such a rule.
     pub selected_by: Option<DecidingRule>,
     /// The text of the `Warning` header; null without one.
     pub warning: Option<String>,
     /// The digests that the tag has pointed to, the current one first; at most 50.
     pub history: Vec<TagDigest>,
+    /// The checks of the served digest and of the newer ones.
+    pub checks: Vec<CheckResult>,
 }
 
 /// A digest that a tag has pointed to.
@@ -105,12 +106,14 @@ pub struct TagDigest {
     pub held_until: Option<Time>,
     /// The verdict on the digest; null if it has none.
     pub verdict: Option<VerdictKind>,
+    /// A required check that the digest has not passed; null if there is none.
+    pub missing_check: Option<String>,
 }
 
 impl TagDigest {
     /// Whether the digest is recalled or withdrawn.
     pub fn is_blocked(&self) -> bool {
-        self.verdict.is_some_and(|kind| kind != VerdictKind::Released)
+        self.verdict.is_some_and(|kind| matches!(kind, VerdictKind::Recalled | VerdictKind::Withdrawn))
     }
 }
 

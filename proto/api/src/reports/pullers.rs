@@ -11,7 +11,7 @@ use crate::{DigestVerdict, GroupName, Time, UsageFormat, csv};
 /// Asks who has got which digest.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PullersQuery {
-    /// A digest, or an image as for `docker pull`. Without a tag, all tags. Default: all images.
+    /// A digest, a finding such as `CVE-2027-1234`, or an image as for `docker pull`. Without a tag, all tags. Default: all images.
     #[schemars(length(max = limits::REQUEST_TARGET_MAX))]
     pub image: Option<String>,
     /// Filter by team.

@@ -44,6 +44,9 @@ pub struct Rule {
     /// For `cooldown`: whether the first digest of a tag, and digests without a tag, are held too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub strict: Option<bool>,
+    /// For `require`: the name of the check, or `nothing` for an exception to wider rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check: Option<String>,
 }
 
 names! {
@@ -61,6 +64,8 @@ names! {
         Pin = "pin",
         /// Delays new digests of a tag: serves the newest digest that has been known for at least the rule's `delay`.
         Cooldown = "cooldown",
+        /// Serves only digests that have passed the rule's `check`.
+        Require = "require",
     }
 }
 
@@ -121,6 +126,7 @@ impl From<&domain::Rule> for Rule {
             digest: rule.digest.as_ref().map(ToString::to_string),
             delay: rule.delay.map(domain::duration_text),
             strict: rule.strict.then_some(true),
+            check: rule.check.as_ref().map(ToString::to_string),
         }
     }
 }
@@ -173,6 +179,7 @@ impl Rule {
             digest,
             delay,
             strict,
+            check: self.check.as_deref().unwrap_or_default(),
         };
         domain::Rule::parse(self.effect.into(), &fields)
     }

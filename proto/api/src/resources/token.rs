@@ -1,5 +1,6 @@
 use std::fmt;
 
+use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token as domain;
 use roadstead_proto::limits;
@@ -37,6 +38,9 @@ pub struct Token {
     pub group_id: u64,
     /// The role of the token, which decides what it may do.
     pub role: Role,
+    /// The only check that the token may run, if it is that of a worker.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check: Option<String>,
     /// When the token was created.
     pub created_at: Time,
     /// When the token expires; null if never.
@@ -73,6 +77,9 @@ pub struct TokenSpec {
     pub group_id: GroupName,
     /// The role of the token, which decides what it may do.
     pub role: Role,
+    /// Makes it the token of a worker, which may do nothing but run this check. The role must be reader.
+    #[schemars(length(max = 40))]
+    pub check: Option<String>,
     /// When the token expires: a date, or a time as in RFC 3339. Default: never.
     #[schemars(extend("format" = "date-time"))]
     pub expires_at: Option<String>,
@@ -114,6 +121,13 @@ impl Caller {
 }
 
 impl TokenSpec {
+    pub fn parsed_check(&self) -> Result<Option<CheckName>, FieldError> {
+        if self.check.is_some() && self.role != Role::Reader {
+            return Err(invalid("role")("must be reader for the token of a worker"));
+        }
+        self.check.as_deref().map(str::parse).transpose().map_err(invalid("check"))
+    }
+
     /// Checks a token value that the caller has chosen. Tokens are stored as plain hashes, so a short one could be
     /// guessed.
     ///
@@ -137,6 +151,7 @@ impl Spec for TokenSpec {
         if let Some(token) = &self.token {
             Self::check_value(token.expose()).map_err(invalid("token"))?;
         }
+        self.parsed_check()?;
         let reason = "must be a date such as 2030-01-31, or a time such as 2030-01-31T12:00:00Z";
         let parse = |text| Time::parse(text).map(Time::from).ok_or_else(|| invalid("expires_at")(reason));
         let expires_at = self.expires_at.as_deref().map(parse).transpose()?;
@@ -145,12 +160,18 @@ impl Spec for TokenSpec {
 }
 
 impl Token {
+    /// The role, or the check of a worker.
+    pub fn permissions(&self) -> String {
+        self.check.as_ref().map_or_else(|| self.role.to_string(), |check| format!("check {check}"))
+    }
+
     pub fn new(token: &domain::Token, last_used_at: Option<Timestamp>) -> Self {
         Self {
             id: token.id.0,
             name: token.name.clone(),
             group_id: token.group.0,
             role: token.role.into(),
+            check: token.check.as_ref().map(ToString::to_string),
             created_at: token.created_at.into(),
             expires_at: token.expires_at.map(Time::from),
             last_used_at: last_used_at.map(Time::from),

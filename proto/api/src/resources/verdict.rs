@@ -31,10 +31,12 @@ names! {
     VerdictKind from domain::VerdictKind {
         /// A person has stopped it.
         Recalled = "recalled",
-        /// A person lets it pass a cooldown.
+        /// A person lets it pass cooldowns and checks.
         Released = "released",
         /// Its upstream deleted it during a cooldown, so it is not served.
         Withdrawn = "withdrawn",
+        /// It has passed a check. These are listed with the checks.
+        Passed = "passed",
     }
 }
 
@@ -44,7 +46,7 @@ pub struct VerdictChange {
     /// Digests to recall. They need not have been seen yet.
     #[serde(default)]
     pub recall: Vec<String>,
-    /// Images to release from a cooldown, as `FULL NAME@DIGEST`.
+    /// Images to release from cooldowns and checks, as `FULL NAME@DIGEST`.
     #[serde(default)]
     pub release: Vec<String>,
     /// Digests whose verdicts are removed, with the recalls that they have caused.

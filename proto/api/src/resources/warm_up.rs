@@ -27,6 +27,9 @@ pub struct WarmUpSpec {
     /// Hours between two downloads, 1 to 720. Default: 24.
     #[schemars(range(min = 1, max = WARM_UP_HOURS_MAX))]
     pub every_hours: Option<u32>,
+    /// Also downloads the 1,000 tags that clients have pulled most in this many days, 1 to 30.
+    #[schemars(range(min = 1, max = PULLED_DAYS_MAX))]
+    pub pulled_days: Option<u32>,
 }
 
 /// The images that a virtual registry downloads regularly.
@@ -38,6 +41,9 @@ pub struct ScheduledWarmUp {
     pub platforms: Vec<String>,
     /// Hours between two downloads.
     pub every_hours: u32,
+    /// The tags that were pulled in this many days are downloaded too; absent if not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pulled_days: Option<u32>,
     /// The most recently finished download of the scheduled images, in any region; absent until one has finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_run: Option<WarmUpRun>,
@@ -103,6 +109,7 @@ pub const WARM_UP_TEXT_MAX: usize = 512;
 pub const WARM_UP_HOURS_DEFAULT: u32 = 24;
 /// Longest time between two scheduled warm-ups.
 const WARM_UP_HOURS_MAX: u32 = 720;
+const PULLED_DAYS_MAX: u32 = 30;
 
 impl WarmUpFields {
     /// Checks the number and length of all texts, and parses the platforms.
@@ -143,7 +150,10 @@ impl WarmUpSpec {
         if !(1..=WARM_UP_HOURS_MAX).contains(&every_hours) {
             return Err(invalid("every_hours")(format!("must be 1 to {WARM_UP_HOURS_MAX}")));
         }
-        Ok(domain::WarmUp { images, platforms, every_hours, last_run: None })
+        if self.pulled_days.is_some_and(|days| !(1..=PULLED_DAYS_MAX).contains(&days)) {
+            return Err(invalid("pulled_days")(format!("must be 1 to {PULLED_DAYS_MAX}")));
+        }
+        Ok(domain::WarmUp { images, platforms, every_hours, pulled_days: self.pulled_days, last_run: None })
     }
 }
 
@@ -157,9 +167,15 @@ impl Spec for WarmUpSpec {
     }
 }
 
+impl ScheduledWarmUp {
+    pub fn is_empty(&self) -> bool {
+        self.images.is_empty() && self.pulled_days.is_none()
+    }
+}
+
 impl From<&domain::WarmUp> for ScheduledWarmUp {
     fn from(warm_up: &domain::WarmUp) -> Self {
-        let domain::WarmUp { images, platforms, every_hours, last_run } = warm_up.clone();
+        let domain::WarmUp { images, platforms, every_hours, pulled_days, last_run } = warm_up.clone();
         let last_run = last_run.map(|run| WarmUpRun {
             ended_at: Timestamp(run.ended_at).into(),
             failed: run.failed,
@@ -170,6 +186,6 @@ impl From<&domain::WarmUp> for ScheduledWarmUp {
                 .map(|(image, error)| WarmUpFailure { image, error })
                 .collect(),
         });
-        Self { images, platforms, every_hours, last_run }
+        Self { images, platforms, every_hours, pulled_days, last_run }
     }
 }

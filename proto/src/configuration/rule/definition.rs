@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
 
 use super::patterns::{ImagePattern, Replacement, TagPattern};
+use crate::configuration::check_name::CheckName;
 use crate::configuration::team::TeamPattern;
 use crate::day::Day;
 use crate::image::digest::Digest;
@@ -29,6 +30,8 @@ pub enum Effect {
     Pin,
     /// Holds new digests of a tag back: serves the newest digest that has been known for at least the rule's `delay`.
     Cooldown,
+    /// Serves only digests that have passed the rule's `check`.
+    Require,
 }
 
 /// A rule of a group or an upstream.
@@ -59,6 +62,8 @@ pub struct Rule {
     /// `true`, the pull is refused. Otherwise the new digest is served. This affects the first digest of a tag, and
     /// digests without a tag.
     pub strict: bool,
+    /// The check that a `require` rule names. `None` for other effects.
+    pub check: Option<CheckName>,
 }
 
 /// The fields of a [`Rule`] as unparsed text. An empty text means that the field is not set, because an HTML form has
@@ -78,6 +83,7 @@ pub struct RuleFields<'a> {
     /// A duration such as `3d`.
     pub delay: &'a str,
     pub strict: bool,
+    pub check: &'a str,
 }
 
 /// Why a list of rules is invalid for an upstream or a group.
@@ -91,7 +97,8 @@ pub enum RulesError {
 }
 
 impl Effect {
-    pub const ALL: [Self; 6] = [Self::Allow, Self::Deny, Self::Warn, Self::Replace, Self::Pin, Self::Cooldown];
+    pub const ALL: [Self; 7] =
+        [Self::Allow, Self::Deny, Self::Warn, Self::Replace, Self::Pin, Self::Cooldown, Self::Require];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -101,6 +108,7 @@ impl Effect {
             Self::Replace => "replace",
             Self::Pin => "pin",
             Self::Cooldown => "cooldown",
+            Self::Require => "require",
         }
     }
 
@@ -144,6 +152,7 @@ impl Rule {
             digest: None,
             delay: None,
             strict: false,
+            check: None,
         }
     }
 
@@ -176,6 +185,7 @@ impl Rule {
             digest: optional("digest", fields.digest, parse_digest)?,
             delay: optional("delay", fields.delay, parse_delay)?,
             strict: fields.strict,
+            check: optional("check", fields.check, str::parse)?,
         };
         rule.check().map(|_| rule)
     }
@@ -195,6 +205,7 @@ impl Rule {
             ("digest", self.digest.is_some(), is_pin, is_pin),
             ("delay", self.delay.is_some(), is_cooldown, is_cooldown),
             ("strict", self.strict, false, is_cooldown),
+            ("check", self.check.is_some(), effect == Effect::Require, effect == Effect::Require),
         ] {
             match is_set {
                 false if is_required => return Err(format!("{field} is required for the effect {}", effect.name())),
@@ -237,7 +248,7 @@ impl Rule {
     /// rules for the same tag never coexist, whatever their dates are.
     pub fn has_subject_of(&self, other: &Self) -> bool {
         self.effect.competes_with(other.effect)
-            && (&self.image, &self.tag) == (&other.image, &other.tag)
+            && (&self.image, &self.tag, &self.check) == (&other.image, &other.tag, &other.check)
             && (&self.teams, &self.registry) == (&other.teams, &other.registry)
             && (self.effect == Effect::Pin || (self.from, self.until.is_some()) == (other.from, other.until.is_some()))
     }

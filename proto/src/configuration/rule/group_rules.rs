@@ -76,6 +76,7 @@ impl GroupRule {
             Effect::Deny => ("is refused", "will be refused"),
             Effect::Replace => ("is replaced", "will be replaced"),
             Effect::Pin => ("is pinned", "will be pinned"),
+            Effect::Require => ("needs a check", "will need a check"),
             Effect::Cooldown => {
                 ("is new, and no older one is known, so it is not held", "will be held while it is new")
             }

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use super::definition::Effect;
 use super::group_rules::{GroupRule, GroupRules, Notice};
 use super::precedence::precedence;
+use crate::configuration::check_name::CheckName;
 use crate::configuration::team::Teams;
-use crate::configuration::verdict::{NamedVerdicts, Verdict, Verdicts};
+use crate::configuration::verdict::{NamedVerdicts, Verdict, VerdictKind, Verdicts};
 use crate::image::digest::Digest;
 use crate::image::name::Tag;
 use crate::image::pattern::PatternInput;
@@ -25,6 +26,8 @@ pub struct ClientRules {
     selected: Selection,
     verdicts: Verdicts,
     now: Timestamp,
+    /// Whether the client is the worker of a check.
+    is_worker: bool,
 }
 
 /// The rules, pins and verdicts that apply to one client and one full name, at one time.
@@ -32,7 +35,7 @@ pub struct ClientRules {
 pub struct ImageRules {
     matching: ClientRules,
     pins: Option<Arc<[GroupRule]>>,
-    verdicts: Option<NamedVerdicts>,
+    verdicts: Option<Arc<NamedVerdicts>>,
 }
 
 /// Prepares a tag for pattern matching. A signature tag (such as `sha256-<hex>.sig`) gives `None`, so that rules treat
@@ -62,12 +65,28 @@ impl ClientRules {
 
     /// Selects all rules, whichever teams and registries they name.
     pub fn of_all_clients(rules: &GroupRules, now: Timestamp) -> Self {
-        Self { rules: rules.clone(), selected: Selection::MAX, verdicts: Verdicts::default(), now }
+        Self { rules: rules.clone(), selected: Selection::MAX, verdicts: Verdicts::default(), now, is_worker: false }
     }
 
     #[must_use]
     pub fn with_verdicts(self, verdicts: Verdicts) -> Self {
         Self { verdicts, ..self }
+    }
+
+    /// The rules for the worker of a check, which acts for all teams. Nothing is replaced or held, and only what no team
+    /// may pull is denied. The `require` rules that remain say which images it may pull: see [`ImageRules::is_uncovered`].
+    #[must_use]
+    pub fn for_worker(&self, check: &CheckName, registry: Option<&str>) -> Self {
+        let rules = self.filtered(|GroupRule { rule, .. }| {
+            let holds_here = rule.registry.as_deref().is_none_or(|only| Some(only) == registry);
+            let is_for_all = holds_here && rule.teams.is_empty() && rule.tag.is_none() && rule.is_in_force(self.now);
+            match &rule.check {
+                Some(own) if own == check => (holds_here || registry.is_none()) && !rule.has_ended(self.now),
+                Some(other) => other.is_nothing() && is_for_all,
+                None => (rule.effect == Effect::Allow && holds_here) || (rule.effect == Effect::Deny && is_for_all),
+            }
+        });
+        Self { is_worker: true, ..rules }
     }
 
     /// The rules for a replacement image. They have no `replace` rules, so that replacements cannot form a loop.
@@ -81,7 +100,8 @@ impl ClientRules {
     pub fn of_any_images(&self, count: usize) -> Option<Vec<ImageRules>> {
         let count = if self.verdicts.is_empty() { 0 } else { count };
         let of_image = || ImageRules { matching: self.clone(), ..ImageRules::default() };
-        (self.rules.is_empty() && !self.verdicts.has_names()).then(|| repeat_with(of_image).take(count).collect())
+        (self.rules.is_empty() && !self.verdicts.has_names() && !self.is_worker)
+            .then(|| repeat_with(of_image).take(count).collect())
     }
 
     /// The rules for a full name, such as `docker.io/library/python`.
@@ -132,7 +152,19 @@ impl ImageRules {
 
     /// The verdict that decides about a digest. A recall comes first.
     pub fn verdict_on(&self, digest: Digest) -> Option<&Verdict> {
-        self.matching.verdicts.recall(&digest).or_else(|| self.verdicts.as_ref()?.get(&digest))
+        self.matching.verdicts.recall(&digest).or_else(|| self.verdicts.as_ref()?.decisions.get(&digest))
+    }
+
+    pub(super) fn is_released(&self, digest: Digest) -> bool {
+        self.verdict_on(digest).is_some_and(|verdict| verdict.kind == VerdictKind::Released)
+    }
+
+    pub fn has_passed(&self, digest: Digest, check: &CheckName) -> bool {
+        self.verdicts.as_ref().and_then(|named| named.passes.get(&digest)).is_some_and(|passed| passed.contains(check))
+    }
+
+    pub(super) fn is_for_worker(&self) -> bool {
+        self.matching.is_worker
     }
 
     pub(super) fn in_force(&self, effect: Effect) -> impl Iterator<Item = &GroupRule> {
@@ -174,7 +206,7 @@ impl ImageRules {
     /// date, the warning announces that rule (the earliest, if there are several). Otherwise the warning is that of a
     /// matching `warn` rule.
     pub fn warning(&self, tag: Option<&Tag>) -> Option<(&GroupRule, &Notice)> {
-        if let Some(next) = self.coming(tag) {
+        if let Some(next) = self.coming(tag).into_iter().min_by_key(|one| one.rule.from) {
             return Some((next, &next.announcement));
         }
         let warning = self.deciding(Effect::Warn, tag, self.now())?;
@@ -184,23 +216,31 @@ impl ImageRules {
         (!is_exempt).then_some((warning, &warning.notice))
     }
 
-    /// The earliest rule that will deny, replace or hold the tag from its future date.
-    fn coming(&self, tag: Option<&Tag>) -> Option<&GroupRule> {
+    /// The rules that will deny, replace or hold the tag from their future dates.
+    pub fn coming(&self, tag: Option<&Tag>) -> Vec<&GroupRule> {
         let is_coming = |one: &&GroupRule| {
-            matches!(one.rule.effect, Effect::Deny | Effect::Replace | Effect::Cooldown)
-                && one.rule.from > Some(self.now())
+            one.rule.from > Some(self.now())
+                && (matches!(one.rule.effect, Effect::Deny | Effect::Replace | Effect::Cooldown)
+                    || one.rule.check.as_ref().is_some_and(|check| !check.is_nothing()))
         };
-        self.matching().find(is_coming)?;
+        if !self.matching().any(|one| is_coming(&one)) {
+            return Vec::new();
+        }
         let tag = input(tag);
         let of_tag: Vec<_> = self.matching().filter(|one| one.rule.matches_tag(tag.as_ref())).collect();
         let will_decide = |one: &&GroupRule| {
             let competes = |other: &&&GroupRule| {
                 other.rule.effect.competes_with(one.rule.effect)
+                    && other
+                        .rule
+                        .check
+                        .as_ref()
+                        .is_none_or(|check| check.is_nothing() || other.rule.check == one.rule.check)
                     && one.rule.from.is_some_and(|at| other.rule.is_in_force(at))
             };
             of_tag.iter().find(competes).is_some_and(|first| first.number == one.number)
         };
-        of_tag.iter().copied().filter(is_coming).filter(will_decide).min_by_key(|one| one.rule.from)
+        of_tag.iter().copied().filter(is_coming).filter(will_decide).collect()
     }
 
     /// The number of rules that a tag must be matched against to find out whether it is denied. Zero if no rule denies

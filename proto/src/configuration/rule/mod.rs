@@ -30,9 +30,11 @@ mod matching_rules;
 mod patterns;
 mod pins_and_cooldowns;
 mod precedence;
+mod required_checks;
 mod text;
 mod upstream_policy;
 
+pub use super::check_name::CheckName;
 pub use definition::{Effect, Rule, RuleFields, RulesError};
 pub use group_rules::{GroupRule, GroupRules, Notice, at_hub};
 pub use matching_rules::{ClientRules, ImageRules};

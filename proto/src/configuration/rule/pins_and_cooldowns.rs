@@ -1,6 +1,6 @@
 //! Decides which digest a tag gets: the pinned one, else the newest one that is acceptable. That is a digest which is
-//! neither recalled nor withdrawn, and is old enough for a cooldown. The decision is a pure function of the rules, the
-//! verdicts, the tag's history and the time.
+//! neither recalled nor withdrawn, has passed its checks, and is old enough for a cooldown. The decision is a pure
+//! function of the rules, the verdicts, the tag's history and the time.
 //!
 //! Pulls, warm-ups, explanations and the eviction all use it. A request by digest is refused if no tag could get that
 //! digest yet.
@@ -10,7 +10,8 @@ use std::time::Duration;
 use super::definition::Effect;
 use super::group_rules::{GroupRule, Notice};
 use super::matching_rules::{ImageRules, input};
-use crate::configuration::verdict::{Verdict, VerdictKind};
+use crate::configuration::check_name::CheckName;
+use crate::configuration::verdict::Verdict;
 use crate::image::digest::Digest;
 use crate::image::name::Tag;
 use crate::image::tag_history::{DigestTags, SeenDigest, TagHistory};
@@ -27,7 +28,7 @@ pub struct Pin<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Choice<'a> {
     pub digest: Digest,
-    /// The pin or the cooldown. `None` if the tag only falls back from a recalled or withdrawn digest.
+    /// The pin, the cooldown, or the check that the newest digest lacks. `None` if the tag only falls back from a recalled or withdrawn digest.
     pub rule: Option<&'a GroupRule>,
     /// Whether the digest is served although it is newer than the rule's minimum age, because the tag has no older
     /// digest.
@@ -55,6 +56,8 @@ pub enum Refused<'a> {
     /// The cooldown has ended, but the upstream does not confirm that it still has the image.
     Unconfirmed(&'a GroupRule),
     Blocked(&'a Verdict),
+    /// The digest has not passed the check of a `require` rule.
+    Unchecked(&'a GroupRule, Digest),
 }
 
 /// The reason for refusing a pull: a `cooldown` rule demands a minimum age, and every available digest is too new.
@@ -91,11 +94,7 @@ impl<'a> Choice<'a> {
 impl ImageRules {
     /// The verdict that keeps a digest from being served, if any.
     pub fn blocking(&self, digest: Digest) -> Option<&Verdict> {
-        self.verdict_on(digest).filter(|verdict| verdict.kind != VerdictKind::Released)
-    }
-
-    fn is_released(&self, digest: Digest) -> bool {
-        self.verdict_on(digest).is_some_and(|verdict| verdict.kind == VerdictKind::Released)
+        self.verdict_on(digest).filter(|verdict| verdict.kind.blocks())
     }
 
     /// The pin of a tag, unless its digest is blocked.
@@ -135,13 +134,24 @@ impl ImageRules {
             return Ok(Some(pin.into()));
         }
         let Some(current) = history.first() else { return Ok(None) };
-        let blocked = self.blocking(current.digest).map(Refused::Blocked);
+        let refusal = |digest| {
+            let missing = || self.missing_check(Some(tag), digest, None).filter(|_| tag.subject().is_none());
+            self.blocking(digest).map(Refused::Blocked).or_else(|| Some(Refused::Unchecked(missing()?, digest)))
+        };
         let mut usable =
-            history.iter().filter(|seen| !unavailable.contains(&seen.digest) && self.blocking(seen.digest).is_none());
+            history.iter().filter(|seen| !unavailable.contains(&seen.digest) && refusal(seen.digest).is_none());
+        // A client can wait for a check, so that reason comes first.
+        let unusable = || {
+            let reasons = || history.iter().filter_map(|seen| refusal(seen.digest));
+            reasons().find(|reason| matches!(reason, Refused::Unchecked(..))).or_else(|| refusal(current.digest))
+        };
         let Some(rule) = self.cooldown(tag) else {
-            return blocked
-                .map(|blocked| usable.next().map(|seen| Choice::new(seen.digest, None)).ok_or(blocked))
-                .transpose();
+            let Some(reason) = refusal(current.digest) else { return Ok(None) };
+            let rule = if let Refused::Unchecked(rule, _) = reason { Some(rule) } else { None };
+            return usable
+                .next()
+                .map(|seen| Some(Choice::new(seen.digest, rule)))
+                .ok_or_else(|| unusable().unwrap_or(reason));
         };
         let is_never_held = |digest| {
             !rule.rule.strict
@@ -168,8 +178,28 @@ impl ImageRules {
                 Ok(Some(Choice { is_young: true, ..Choice::new(digest, Some(rule)) }))
             }
             Some((until, _)) => Err(Refused::Held(Held { rule, until })),
-            None => Err(blocked.unwrap_or(Refused::Unconfirmed(rule))),
+            None => Err(unusable().unwrap_or(Refused::Unconfirmed(rule))),
         }
+    }
+
+    /// The digests of a tag that workers should check, each with a check: those that a cooldown holds, and the newest
+    /// others up to one that has passed.
+    pub fn to_check(&self, tag: &Tag, history: &[SeenDigest]) -> Vec<(Digest, &CheckName)> {
+        /// If this many digests in a row fail, older ones are unlikely to be wanted.
+        const FALLBACKS_MAX: usize = 3;
+        let mut all = Vec::new();
+        let mut fallbacks = 0;
+        for seen in history.iter().filter(|seen| tag.subject().is_none() && self.blocking(seen.digest).is_none()) {
+            let wanted = self.wanted_checks(Some(tag), seen.digest);
+            let is_held = self.cooldown(tag).is_some_and(|rule| self.end_of_hold(rule, seen).is_some());
+            fallbacks += usize::from(!is_held);
+            let is_last = !is_held && (wanted.is_empty() || fallbacks == FALLBACKS_MAX);
+            all.extend(wanted.into_iter().map(|check| (seen.digest, check)));
+            if is_last {
+                break;
+            }
+        }
+        all
     }
 
     /// The cooldown and its earliest end, if it finds no digest in `history` that is acceptable.
@@ -203,12 +233,12 @@ impl ImageRules {
         self.in_force(Effect::Cooldown).any(|one| one.rule.delay > Some(self.now().since(cached_at)))
     }
 
-    /// Checks a request for a manifest by digest against the cooldowns. The request is allowed if a pull by tag could get
+    /// Checks a request for a manifest by digest against cooldowns and checks. The request is allowed if a pull by tag could get
     /// the same manifest, directly or through an index.
     ///
     /// # Errors
-    /// If a cooldown holds the manifest back.
-    pub fn choose_digest(&self, manifest: SeenDigest, known: &DigestTags) -> Result<DigestChoice<'_>, Held<'_>> {
+    /// If a cooldown holds the manifest back, or if it lacks a check.
+    pub fn choose_digest(&self, manifest: SeenDigest, known: &DigestTags) -> Result<DigestChoice<'_>, Refused<'_>> {
         const SERVE: DigestChoice<'static> = DigestChoice::Serve(None);
         if self.is_exempt(manifest.digest) {
             return Ok(SERVE);
@@ -220,7 +250,15 @@ impl ImageRules {
         let untagged = known.tags.is_empty().then_some((None, manifest, true));
         let mut choice = None;
         let mut held: Option<Held<'_>> = None;
+        let mut unchecked = None;
         for (tag, seen, is_first) in tagged.chain(untagged) {
+            let missing = self.missing_check(tag, manifest.digest, Some(seen.digest));
+            if let Some(rule) = missing.filter(|_| !self.is_exempt(seen.digest)) {
+                // A recalled index cannot be checked, but its platform can.
+                let digest = if self.blocking(seen.digest).is_some() { manifest.digest } else { seen.digest };
+                unchecked.get_or_insert(Refused::Unchecked(rule, digest));
+                continue;
+            }
             let Some(rule) = self.deciding(Effect::Cooldown, tag, self.now()) else { return Ok(SERVE) };
             let Some(until) = self.hold(rule, &seen).filter(|_| !self.is_exempt(seen.digest)) else { return Ok(SERVE) };
             let is_never_held = is_first && !rule.rule.strict;
@@ -239,7 +277,7 @@ impl ImageRules {
                 held = Some(Held { rule, until });
             }
         }
-        choice.map(Ok).or(held.map(Err)).unwrap_or(Ok(SERVE))
+        choice.map(Ok).or(held.map(Refused::Held).or(unchecked).map(Err)).unwrap_or(Ok(SERVE))
     }
 
     /// Whether the rules may protect any digest of the repository from eviction (see [`ImageRules::kept_digests`]).
@@ -251,7 +289,8 @@ impl ImageRules {
     }
 
     /// The digests that must not be evicted from the cache. These are pinned digests, new digests still delayed by a
-    /// `cooldown` rule, and the older digests served in place of held or blocked ones. Rules with a future start date count too.
+    /// `cooldown` rule, and the older digests served in place of held, blocked or unchecked ones.
+    /// Rules with a future start date count too.
     pub fn kept_digests(&self, tags: &[(Tag, TagHistory)]) -> Vec<Digest> {
         let is_lasting = |one: &&GroupRule| one.rule.effect == Effect::Cooldown && !one.rule.has_ended(self.now());
         let mut kept: Vec<Digest> = self.pins().filter_map(|one| one.rule.digest).collect();
@@ -264,10 +303,14 @@ impl ImageRules {
             // backwards, because the history is not sorted by age: a roll-back moves an old digest to the front.
             let is_new = |seen: &SeenDigest| self.now().since(seen.first_seen_at) < longest;
             let held = history.iter().rposition(is_new).map_or(0, |at| at + 1);
-            let held = held + history[held..].iter().take_while(|seen| self.blocking(seen.digest).is_some()).count();
-            kept.extend(
-                history.iter().take(held + 1).filter(|_| held > 0 && history.len() > 1).map(|seen| seen.digest),
-            );
+            let is_refused =
+                |seen: &&SeenDigest| self.blocking(seen.digest).is_some() || self.may_lack_check(seen.digest);
+            let served = held + history[held..].iter().take_while(is_refused).count();
+            if served > 0 && history.len() > 1 {
+                let newer = history[..served].iter().enumerate();
+                let newer = newer.filter(|(at, seen)| *at < held || !self.may_lack_check(seen.digest));
+                kept.extend(newer.map(|(_, seen)| seen).chain(history.get(served)).map(|seen| seen.digest));
+            }
         }
         kept
     }

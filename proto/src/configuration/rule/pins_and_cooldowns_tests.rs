@@ -2,12 +2,13 @@ use super::*;
 use crate::configuration::registry::GroupId;
 use crate::configuration::rule::{ClientRules, GroupRules};
 use crate::configuration::team::Teams;
-use crate::configuration::verdict::Verdicts;
+use crate::configuration::verdict::{VerdictKind, Verdicts};
 use crate::day::Day;
 use crate::image::tag_history::DigestTag;
 
 const TODAY: Day = Day(20_818);
 const SHOP: &str = "job:shop/web/cart";
+const SIGNED: &str = "require ** passes signed";
 
 /// The rules for a job of the team `shop` in the registry `ci`.
 fn client_rules(texts: &[&str]) -> ClientRules {
@@ -19,11 +20,12 @@ fn client_rules(texts: &[&str]) -> ClientRules {
 fn rules_of(texts: &[&str], name: &str) -> ImageRules {
     let verdict = |text: &&str| {
         let (kind, days) = text.split_once(' ')?;
-        let kind = [VerdictKind::Recalled, VerdictKind::Released, VerdictKind::Withdrawn]
+        let kind = [VerdictKind::Recalled, VerdictKind::Released, VerdictKind::Withdrawn, VerdictKind::Passed]
             .into_iter()
             .find(|one| one.name() == kind)?;
         let name = (kind != VerdictKind::Recalled).then(|| "a.io/b".to_owned());
-        Some(Verdict { name, ..Verdict::new(kind, seen(days.parse().ok()?).digest) })
+        let check = (kind == VerdictKind::Passed).then(|| "signed".parse().unwrap());
+        Some(Verdict { name, check, ..Verdict::new(kind, seen(days.parse().ok()?).digest) })
     };
     let rules: Vec<_> = texts.iter().copied().filter(|text| verdict(text).is_none()).collect();
     let verdicts = Verdicts::by_group(texts.iter().filter_map(verdict).collect())(GroupId(1));
@@ -126,6 +128,17 @@ fn a_tag_stands_for_its_pin_or_for_the_newest_digest_that_is_old_enough() {
         (&["cooldown ** 3d", "cooldown a.io/b 0s"], &[0, 5], Ok(Some((0, false)))),
         (&["cooldown a.io/b 3d", "released 2"], &[1, 2, 5], Ok(Some((2, false)))),
         (&["cooldown a.io/b 3d strict", &pin], &[], Ok(Some((1, false)))),
+        (&[SIGNED, "passed 0"], &[0, 1], Ok(None)),
+        (&[SIGNED, "passed 2"], &[0, 1, 2], Ok(Some((2, false)))),
+        (&[SIGNED], &[0, 1], Err(None)),
+        (&[SIGNED, "released 1"], &[0, 1], Ok(Some((1, false)))),
+        (&[SIGNED, &pin], &[0, 1], Ok(Some((1, false)))),
+        (&[SIGNED, "passed 0", "recalled 0", "passed 1"], &[0, 1], Ok(Some((1, false)))),
+        (&[SIGNED, "require a.io/b passes scanned", "passed 0"], &[0], Err(None)),
+        (&[SIGNED, "require a.io/b passes nothing"], &[0], Ok(None)),
+        (&[SIGNED, "allow a.io/b"], &[0], Err(None)),
+        (&["require ** passes signed from 2027-01-01"], &[0], Ok(None)),
+        (&[SIGNED, "cooldown ** 3d", "passed 1", "passed 5"], &[1, 4, 5], Ok(Some((5, false)))),
         (&[&format!("{pin} until 2026-12-31")], &[0, 1], Ok(None)),
     ] {
         let rules = rules_of(texts, "a.io/b");
@@ -150,6 +163,11 @@ fn a_platform_is_held_only_if_all_of_its_indexes_are() {
         (&["cooldown a.io/b 3d strict"], &[("", 3, true)], Ok(false)),
         (&["cooldown a.io/b:1 3d"], &[("1", 1, false), ("2", 1, false)], Ok(false)),
         (&["cooldown a.io/b 3d", "released 1"], &[("1", 1, false)], Ok(false)),
+        (&[SIGNED], &[], Err(0)),
+        (&[SIGNED, "passed 0"], &[], Ok(false)),
+        (&[SIGNED, "passed 2"], &[("1", 1, false), ("1", 2, true)], Ok(false)),
+        (&[SIGNED, "passed 2"], &[("1", 1, false)], Err(0)),
+        (&[SIGNED, "passed 1", "cooldown ** 3d"], &[("1", 1, false)], Err(2)),
     ] {
         let tag_of = |&(text, days, is_first): &(&str, u32, bool)| DigestTag {
             tag: text.parse().ok(),
@@ -159,7 +177,8 @@ fn a_platform_is_held_only_if_all_of_its_indexes_are() {
         let known = DigestTags { tags: tags.iter().map(tag_of).collect(), served_at: TODAY.start() };
         let rules = rules_of(texts, "a.io/b");
         let chosen = rules.choose_digest(seen(0), &known).map(|choice| choice != DigestChoice::Serve(None));
-        assert_eq!(chosen.map_err(|held| Day::of(held.until).0 - TODAY.0), expected, "{texts:?} {tags:?}");
+        let days = |refused| if let Refused::Held(held) = refused { Day::of(held.until).0 - TODAY.0 } else { 0 };
+        assert_eq!(chosen.map_err(days), expected, "{texts:?} {tags:?}");
     }
 }
 
@@ -189,4 +208,28 @@ fn a_held_digest_needs_a_confirmation_unless_the_upstream_had_it_after_its_coold
 fn a_withdrawal_holds_only_under_its_name() {
     assert!(rules_of(&["withdrawn 1"], "a.io/b").blocking(seen(1).digest).is_some());
     assert!(rules_of(&["withdrawn 1"], "a.io/c").blocking(seen(1).digest).is_none());
+}
+
+#[test]
+fn a_check_keeps_only_the_image_that_is_served_in_place_of_failed_ones() {
+    let history: TagHistory = [0, 1, 2, 3].map(seen).into_iter().collect();
+    let kept = rules_of(&[SIGNED, "passed 2", "passed 3"], "a.io/b").kept_digests(&[(tag("1"), history)]);
+    assert_eq!(kept, [seen(2).digest]);
+}
+
+#[test]
+fn workers_get_the_held_digests_and_the_newest_ones_up_to_a_pass() {
+    for (texts, expected) in [
+        (&[SIGNED][..], &[0, 1, 4][..]),
+        (&[SIGNED, "passed 1"], &[0]),
+        (&[SIGNED, "recalled 0", "passed 4"], &[1]),
+        (&[SIGNED, "cooldown ** 3d", "passed 1", "passed 5"], &[0, 4]),
+        (&["require ** passes signed from 2027-02-01", "passed 1"], &[0]),
+        (&[SIGNED, "require a.io/b passes nothing"], &[]),
+    ] {
+        let rules = rules_of(texts, "a.io/b");
+        let wanted = rules.to_check(&tag("1"), &[0, 1, 4, 5, 6].map(seen));
+        let expected = expected.iter().map(|days| seen(*days).digest);
+        assert!(wanted.into_iter().map(|(digest, _)| digest).eq(expected), "{texts:?}");
+    }
 }

@@ -1,10 +1,10 @@
 //! Parses and prints a rule as one line of text. The line omits the rule's reason and its recommended image. These are
-//! the six forms, where upper-case words are placeholders and brackets mark optional parts:
+//! the forms, where upper-case words are placeholders and brackets mark optional parts:
 //!
 //! ```text
 //! allow IMAGE[:TAG]      replace IMAGE[:TAG] with IMAGE[:TAG]      cooldown IMAGE[:TAG] DELAY [strict]
 //! deny IMAGE[:TAG]       pin IMAGE:TAG to DIGEST
-//! warn IMAGE[:TAG]
+//! warn IMAGE[:TAG]       require IMAGE[:TAG] passes CHECK
 //! ```
 //!
 //! Each form may be followed by `in REGISTRY`, `from TIME`, `until TIME` and `for TEAM, …`, in any order. A
@@ -23,7 +23,9 @@ use crate::time::Timestamp;
 /// The text is not a [`Rule`]. The error message is meant to follow the invalid text in a sentence.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RuleTextError {
-    #[error("is not a rule; it begins with allow, deny, warn, replace, pin or cooldown, as in 'deny quay.io/**'")]
+    #[error(
+        "is not a rule; it begins with allow, deny, warn, replace, pin, cooldown or require, as in 'deny quay.io/**'"
+    )]
     Effect,
     #[error("is not a rule; write `{} {}`, and optionally `in REGISTRY`, `from DATE`, `until DATE` and `for TEAM, …`", .0.name(), form(*.0))]
     Form(Effect),
@@ -37,6 +39,7 @@ fn form(effect: Effect) -> &'static str {
         Effect::Replace => "IMAGE[:TAG] with IMAGE[:TAG]",
         Effect::Pin => "IMAGE:TAG to DIGEST",
         Effect::Cooldown => "IMAGE[:TAG] DELAY [strict]",
+        Effect::Require => "IMAGE[:TAG] passes CHECK",
     }
 }
 
@@ -70,6 +73,9 @@ impl fmt::Display for Rule {
             (Effect::Pin, _, Some(digest), _) => write!(f, " to {digest}")?,
             (.., Some(delay)) => write!(f, " {}{}", duration_text(delay), if self.strict { " strict" } else { "" })?,
             _ => {}
+        }
+        if let Some(check) = &self.check {
+            write!(f, " passes {check}")?;
         }
         match &self.registry {
             Some(name) if name.contains([' ', '"']) => write!(f, " in \"{name}\"")?,
@@ -111,7 +117,8 @@ impl FromStr for Rule {
                 (fields.delay, fields.strict, rest) = (delay, true, after)
             }
             (Effect::Cooldown, [delay, after @ ..]) => (fields.delay, rest) = (delay, after),
-            (Effect::Replace | Effect::Pin | Effect::Cooldown, _) => return Err(malformed()),
+            (Effect::Require, ["passes", check, after @ ..]) => (fields.check, rest) = (check, after),
+            (Effect::Replace | Effect::Pin | Effect::Cooldown | Effect::Require, _) => return Err(malformed()),
             _ => {}
         }
         let mut teams = String::new();
@@ -160,6 +167,7 @@ mod tests {
             ("deny a for shop in \"images for CI\"", "deny a in \"images for CI\" for shop".into()),
             ("cooldown ** 72h strict", "cooldown ** 3d strict".into()),
             ("cooldown a:nightly 90m", "cooldown a:nightly 90m".into()),
+            ("require a/** passes signed for shop", "require a/** passes signed for shop".into()),
             (&format!("pin a:1 to {digest}"), format!("pin a:1 to {digest}")),
         ] {
             let rule: Rule = written.parse().unwrap();
@@ -182,6 +190,7 @@ mod tests {
             (&format!("replace a with b@{digest}"), "instead must be an image without a digest"),
             ("cooldown a 31d", "delay must be at most 30 days"),
             ("cooldown a 3", "delay must be a duration"),
+            ("require a passes Signed", "check must be 1 to 40 lower-case"),
             (&format!("pin a to {digest}"), "tag is required"),
             (&format!("pin a:1.* to {digest}"), "without wildcards"),
             (&format!("pin a:1 to {digest} in ci"), "registry does not belong to the effect pin"),

@@ -53,8 +53,9 @@ pub(super) fn digest() -> impl Strategy<Value = Digest> {
 }
 
 pub(super) fn warm_up() -> impl Strategy<Value = WarmUp> {
-    (vec("[a-z:]{1,9}", 0..3), vec("[a-z/]{1,9}", 0..3), any::<u32>())
-        .prop_map(|(images, platforms, every_hours)| WarmUp { images, platforms, every_hours, last_run: None })
+    (vec("[a-z:]{1,9}", 0..3), vec("[a-z/]{1,9}", 0..3), any::<u32>()).prop_map(|(images, platforms, every_hours)| {
+        WarmUp { pulled_days: None, images, platforms, every_hours, last_run: None }
+    })
 }
 
 pub(super) fn time() -> impl Strategy<Value = Timestamp> {
@@ -309,7 +310,7 @@ pub(super) fn access_command() -> impl Strategy<Value = Command> {
         |(name, hash, group, role, expires_at)| {
             let hash = TokenHash(hash);
             let group = GroupId(group);
-            Command::CreateToken(CreateToken { name, hash, group, role, expires_at })
+            Command::CreateToken(CreateToken { check: None, name, hash, group, role, expires_at })
         },
     );
     let token_use = (any::<u64>(), time()).prop_map(|(token, used_at)| TokenUse { token: TokenId(token), used_at });

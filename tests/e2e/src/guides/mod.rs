@@ -8,6 +8,7 @@ use roadstead_testkit::documentation::page;
 use self::installation::{Installation, follow};
 use crate::support::engines::start_docker;
 use crate::support::public_registries::{self, CA_FILE};
+use crate::support::start_webhook_receiver;
 
 /// The digests that `docker pull` has printed.
 fn pulled(printed: &str) -> Vec<&str> {
@@ -116,6 +117,25 @@ async fn a_poisoned_image_is_recalled_and_traced() {
             && printed.contains("token:admin")
     );
     assert_eq!(pulled(&printed), [&digests[0]]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_image_without_a_signature_is_refused() {
+    let installation = Installation::start().await;
+    installation.sandbox.run("COSIGN_PASSWORD= cosign generate-key-pair --output-key-prefix vendor");
+    let printed = installation.follow("guides/checks");
+    assert!(printed.contains("v3.0.0") && pulled(&printed).is_empty(), "{printed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_team_hears_of_a_rule_that_will_hit_it() {
+    let installation = Installation::start().await;
+    let (address, messages) = start_webhook_receiver().await;
+    installation.sandbox.write("chat.url", &address);
+    installation.follow("guides/notices");
+    roadstead_testkit::eventually("the notice follows the test", async || messages.lock().unwrap().len() == 2).await;
+    let text = messages.lock().unwrap()[1]["text"].to_string();
+    assert!(text.contains("`docker.io/library/alpine:3.20` will be refused from"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

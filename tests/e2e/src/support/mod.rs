@@ -5,11 +5,13 @@ pub mod distribution;
 pub mod engines;
 pub mod public_registries;
 
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use roadstead_synthetic::image::{Blob, Image};
 use roadstead_synthetic::registry::{Config, Upstream};
 use roadstead_testkit::{Roadstead, Sandbox, eventually};
+use serde_json::Value;
 
 /// The default address of `roadstead serve`.
 pub const GATEWAY: &str = "127.0.0.1:8080";
@@ -64,4 +66,15 @@ pub async fn until_idle(roadstead: &Roadstead) {
         }
     })
     .await;
+}
+
+/// Starts a server that accepts all messages. Returns its address, and the messages that it has got.
+pub async fn start_webhook_receiver() -> (String, Arc<Mutex<Vec<Value>>>) {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = format!("http://{}/hook", listener.local_addr().unwrap());
+    let messages = Arc::<Mutex<Vec<Value>>>::default();
+    let inbox = Arc::clone(&messages);
+    let accept = async move |body: String| inbox.lock().unwrap().push(serde_json::from_str(&body).unwrap());
+    tokio::spawn(async { axum::serve(listener, axum::Router::new().fallback(accept)).await });
+    (address, messages)
 }

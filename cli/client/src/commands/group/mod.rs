@@ -2,6 +2,7 @@
 //! tokens.
 
 pub(crate) mod team;
+pub(crate) mod webhook;
 
 use roadstead_api::{FullRegistry, Group, RegistryFields, Role, v1, v4};
 use roadstead_cli_common::api::{Api, ApiError, Received};

@@ -3,7 +3,8 @@
 use std::fmt::Write as _;
 
 use roadstead_api::{
-    ExplainedUpstream, Explanation, ExplanationQuery, Freshness, PermittedPuller, StoredImage, Verdict, forecast, v1,
+    CheckState, ExplainedUpstream, Explanation, ExplanationQuery, Freshness, PermittedPuller, StoredImage, Verdict,
+    forecast, v1,
 };
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::{UNKNOWN, shown};
@@ -59,6 +60,18 @@ fn text(explained: &Explanation, names: &Names) -> String {
     if explained.refused.is_none() && !explained.steps.is_empty() {
         text.push_str("\nIn a pull now:\n");
         text.extend(explained.steps.iter().map(|step| format!("  {}\n", cell(&step.text))));
+    }
+    for one in &explained.by_rules.checks {
+        let _ = writeln!(
+            text,
+            "\nCheck `{}` of {}: {} ({})",
+            cell(&one.check),
+            cell(&one.digest),
+            one.summary(),
+            time(&one.at)
+        );
+        let output = one.output.lines().filter(|_| one.state == CheckState::Failed);
+        text.extend(output.map(|line| format!("  {}\n", cell(line))));
     }
     if !explained.upstreams.is_empty() {
         let _ = write!(text, "\n{}", rows(&names.columns(&UPSTREAMS), &explained.upstreams));

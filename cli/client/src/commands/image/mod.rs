@@ -33,7 +33,7 @@ pub enum Command {
     },
     #[command(about = "Download images before a client pulls them", long_about = warm::LONG_ABOUT)]
     Warm(warm::Flags),
-    /// Show which teams and clients have got a digest or an image
+    /// Show which teams and clients have got a digest, an image, or an image with a CVE
     Who(who::Flags),
     #[command(about = "Stop serving digests, and show who has got them", long_about = recall::LONG_ABOUT)]
     Recall(recall::Flags),

@@ -8,6 +8,7 @@ use roadstead_api::{ScheduledWarmUp, WARM_UP_IMAGES_MAX, WarmUpFields, WarmUpRun
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::DurationText;
+use roadstead_proto::text::counted;
 use serde_json::json;
 
 use super::names_in_files::ImageList;
@@ -24,6 +25,7 @@ searched for these; - reads standard input. Without an image, the command \
 shows the images that are downloaded regularly, and the result of the last run.";
 
 #[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("list").args(["images", "pulled"]).multiple(true))]
 pub struct Flags {
     /// Images, or files and folders that name images
     #[arg(value_name = "IMAGE|FILE")]
@@ -35,8 +37,11 @@ pub struct Flags {
     #[arg(long = "platform", value_name = "PLATFORM")]
     platforms: Vec<String>,
     /// Download the images regularly, at this interval in hours such as 24h. Replaces the previous list
-    #[arg(long, value_name = "DURATION", requires = "images", value_parser = whole_hours)]
+    #[arg(long, value_name = "DURATION", requires = "list", value_parser = whole_hours)]
     every: Option<u32>,
+    /// Also follow the tags that clients have pulled within this time, such as 7d
+    #[arg(long, value_name = "DURATION", requires = "every", value_parser = whole_hours)]
+    pulled: Option<u32>,
     /// Stop downloading images regularly
     #[arg(long, conflicts_with_all = ["images", "every", "platforms"])]
     stop: bool,
@@ -57,7 +62,7 @@ pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result
     if flags.stop {
         api.call("stop the regular downloads", v1::DELETE_WARM_UP.id(id)).await?;
         say(CommandOutput::new("No images are downloaded regularly any longer.\n", json!({})));
-    } else if flags.images.is_empty() {
+    } else if flags.images.is_empty() && flags.pulled.is_none() {
         say(scheduled(api.call("show the images that are downloaded regularly", v1::SHOW_WARM_UP.id(id)).await?));
     } else if let Some(hours) = flags.every {
         for (name, reason) in &unreadable {
@@ -65,8 +70,9 @@ pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result
         }
         // The request replaces the list of images that the server downloads regularly. An empty list is not sent, so
         // that a mistyped file name does not erase the stored list.
-        if !warm_up.images.is_empty() {
-            let fields = WarmUpSpec { warm_up, every_hours: Some(hours) };
+        if !warm_up.images.is_empty() || flags.images.is_empty() {
+            let pulled_days = flags.pulled.map(|hours| hours.div_ceil(24));
+            let fields = WarmUpSpec { warm_up, every_hours: Some(hours), pulled_days };
             say(scheduled(api.call("schedule the downloads", v1::SCHEDULE_WARM_UP.id(id).fields(&fields)).await?));
         }
     } else {
@@ -91,9 +97,12 @@ fn whole_hours(text: &str) -> Result<u32, String> {
 }
 
 fn scheduled(warm_up: Received<ScheduledWarmUp>) -> CommandOutput {
-    let ScheduledWarmUp { images, platforms, every_hours, last_run } = &*warm_up;
+    let ScheduledWarmUp { images, platforms, every_hours, pulled_days, last_run } = &*warm_up;
     let mut text: String = images.iter().map(|image| format!("{}\n", cell(image))).collect();
-    if images.is_empty() {
+    text.extend(
+        pulled_days.map(|days| format!("the tags that were pulled in the last {}\n", counted(u64::from(days), "day"))),
+    );
+    if warm_up.is_empty() {
         text.push_str("No images are downloaded regularly.\n");
     } else {
         let platforms = platforms.iter().map(cell).collect::<Vec<_>>().join(", ");

@@ -27,8 +27,8 @@ pub struct Filter {
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
-    /// A digest, or an image as for `docker pull`; without a tag, all tags
-    #[arg(value_name = "DIGEST|IMAGE")]
+    /// A digest, a finding of a check, or an image as for `docker pull`; without a tag, all tags
+    #[arg(value_name = "DIGEST|CVE-…|IMAGE")]
     image: String,
     #[command(flatten)]
     filter: Filter,

@@ -8,7 +8,7 @@ mod groups;
 mod identity_providers;
 mod secret_key_rotation;
 mod signing_keys;
-mod tokens;
+pub(super) mod tokens;
 mod whoami;
 
 use crate::router::Route;

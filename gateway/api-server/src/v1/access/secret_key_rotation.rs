@@ -8,9 +8,11 @@ use std::collections::BTreeMap;
 use roadstead_api::{Resealed, SealedUnder, Secrets, v1};
 use roadstead_base::secrets::encryption::{KeyId, Purpose, SealError};
 use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::secret::SealedSecret;
 use roadstead_proto::configuration::token::SigningKey;
 use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::configuration::webhook::Webhook;
 use roadstead_proto::metadata::command::Command;
 use tracing::warn;
 
@@ -26,7 +28,8 @@ pub(super) fn routes() -> Vec<Route> {
 fn sealed(configuration: &Configuration) -> impl Iterator<Item = &SealedSecret> {
     let passwords = configuration.upstreams.iter().filter_map(|upstream| upstream.settings.credentials.as_ref());
     let keys = configuration.signing_keys.iter().map(|key| &key.sealed);
-    passwords.map(|credentials| &credentials.password).chain(keys)
+    let webhooks = configuration.groups.iter().flat_map(|group| &group.webhooks).map(|webhook| &webhook.sealed);
+    passwords.map(|credentials| &credentials.password).chain(keys).chain(webhooks)
 }
 
 async fn show(call: AccessCall) -> Result<Reply, ApiError> {
@@ -67,12 +70,29 @@ fn signing_key(call: &AccessCall, key: &SigningKey) -> Result<Option<Command>, S
     Ok(Some(Command::ResealSigningKey { id: key.id, sealed: keyring.seal(Purpose::SigningKey, &opened)? }))
 }
 
+fn webhook(call: &AccessCall, group: GroupId, webhook: &Webhook) -> Result<Option<Command>, SealError> {
+    let keyring = &call.services.keyring;
+    if KeyId(webhook.sealed.key_id) == keyring.current() {
+        return Ok(None);
+    }
+    let sealed = keyring.seal(Purpose::Webhook, &keyring.open(Purpose::Webhook, &webhook.sealed)?)?;
+    Ok(Some(Command::ChangeWebhook {
+        group,
+        name: webhook.name.clone(),
+        webhook: Some(Webhook { sealed, ..webhook.clone() }),
+    }))
+}
+
 async fn reseal(call: AccessCall) -> Result<Reply, ApiError> {
     let configuration = call.configuration().await?;
     let passwords = configuration.upstreams.iter().map(|upstream| password(&call, upstream));
     let keys = configuration.signing_keys.iter().map(|key| signing_key(&call, key));
+    let mut commands: Vec<_> = passwords.chain(keys).collect();
+    for group in &configuration.groups {
+        commands.extend(group.webhooks.iter().map(|one| webhook(&call, group.id, one)));
+    }
     let mut result = Resealed { resealed: 0, left: 0 };
-    for command in passwords.chain(keys) {
+    for command in commands {
         match command {
             Ok(None) => {}
             Ok(Some(command)) => match call.change(command).await {

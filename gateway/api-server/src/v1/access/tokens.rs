@@ -81,6 +81,7 @@ async fn create(call: Call, fields: TokenSpec) -> Result<Reply, ApiError> {
         hash: TokenHash::of(secret.expose()),
         role: fields.role.into(),
         expires_at: expiry(&fields, now)?,
+        check: fields.parsed_check()?,
     };
     let mut tokens = configuration.tokens.iter();
     let same_name = tokens.find(|token| token.group == create.group && token.name == create.name.as_str());
@@ -112,6 +113,10 @@ async fn revoke(call: Call) -> Result<Reply, ApiError> {
 }
 
 async fn create_for_login(call: Call) -> Result<Reply, ApiError> {
+    Reply::json(&login_token(&call).await?)
+}
+
+pub(crate) async fn login_token(call: &Call) -> Result<LoginToken, ApiError> {
     let caller = &call.caller;
     let now = call.now();
     call.common.snapshots.wait_for_signing_key().await;
@@ -127,5 +132,5 @@ async fn create_for_login(call: Call) -> Result<Reply, ApiError> {
         scopes: None,
     };
     let token = jwt::issue(&call.snapshot().signing, &grant, lifetime, now).map_err(ApiError::internal)?;
-    Reply::json(&LoginToken { token: token.expose().to_owned(), expires_at: now.after(lifetime).into() })
+    Ok(LoginToken { token: token.expose().to_owned(), expires_at: now.after(lifetime).into() })
 }

@@ -7,7 +7,7 @@ use roadstead_api::{DigestVerdict, Puller, Pullers, TagFallback, VerdictChange, 
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::rule::ClientRules;
-use roadstead_proto::configuration::verdict::{Verdict, VerdictKind, Verdicts};
+use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::split_host;
 use roadstead_proto::image_reference::ImageReference;
@@ -54,7 +54,7 @@ async fn change(call: ReportCall, change: VerdictChange) -> Result<Reply, ApiErr
     }
     let (add, remove) = parse(&call, &change)?;
     let has_verdict =
-        |digest: &Digest| configuration.verdicts.iter().any(|one| (&one.digest, one.group) == (digest, group));
+        |digest: &Digest| verdicts(&configuration, None).any(|one| (&one.digest, one.group) == (digest, group));
     if let Some(digest) = remove.first().filter(|_| !remove.iter().any(has_verdict)) {
         let scope = if change.all_groups { "for all groups" } else { "of this group alone" };
         return Err(ApiError::field("undo", format_args!("has {digest}, on which there is no verdict {scope}")));
@@ -166,7 +166,7 @@ fn fallbacks(
     let mut fallbacks = BTreeSet::new();
     for registry in snapshot.registries.values().filter(|view| group.is_none_or(|group| view.registry.group == group)) {
         let rules = registry.rules_for(String::new, call.now());
-        let without = rules.clone().with_verdicts(Verdicts::default());
+        let without = rules.clone().with_verdicts(registry.verdicts.without_recalls());
         for TagView { entry, history } in tags {
             let Some((view, tag)) = registry.upstream(entry.upstream).zip(entry.reference.tag()) else { continue };
             let name = view.full_name(&entry.repository);

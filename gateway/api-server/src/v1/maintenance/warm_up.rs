@@ -88,6 +88,7 @@ fn reply(registry: &Registry) -> Result<Reply, ApiError> {
         images: Vec::new(),
         platforms: Vec::new(),
         every_hours: WARM_UP_HOURS_DEFAULT,
+        pulled_days: None,
         last_run: None,
     };
     Reply::json(&registry.warm_up.as_ref().map_or_else(none, ScheduledWarmUp::from))

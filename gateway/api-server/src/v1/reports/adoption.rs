@@ -1,16 +1,20 @@
 //! Reports on past pulls: the adoption of hardened images, and which pulls a proposed rule would have affected.
 
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::{Stream, StreamExt as _};
-use roadstead_api::{Adoption, AdoptionQuery, RuleTrial, RuleTrialQuery, UsageFormat, csv, v1};
+use roadstead_api::{Adoption, AdoptionQuery, Puller, RuleTrial, RuleTrialQuery, UsageFormat, csv, v1};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, Registry};
 use roadstead_proto::configuration::rule::{Rule, RulesError};
 use roadstead_proto::day::Day;
-use roadstead_proto::records::statistics::{Series, StatisticsQuery};
+use roadstead_proto::records::checks::CHECKS_KEPT;
+use roadstead_proto::records::statistics::{PullersQuery, Series, StatisticsQuery};
+use roadstead_proto::text::counted;
 
+use super::who_pulled::pullers;
 use crate::adoption::report::AdoptionReport;
 use crate::adoption::rules;
 use crate::adoption::weeks::{self, WEEK_DAYS, WeekOfPulls};
@@ -110,10 +114,41 @@ async fn try_group_rule(call: ReportCall, query: RuleTrialQuery) -> Result<Reply
         configuration.registries.iter().filter(holds_in).filter_map(|one| snapshot.registries.get(&one.id));
     let check = RuleCheck { call: &call, snapshot: &snapshot, registries: registries.collect() };
     let rule = check.complete(rule).await?;
-    let report = RuleTrialReport::of_group(&configuration, &group, &rule, call.now());
+    let unchecked = unchecked_tags(&call, &configuration, group.id, &rule).await?;
+    let report = RuleTrialReport::of_group(&configuration, &group, &rule, unchecked, call.now());
     let mut trial = run_trial(&call, &query, Some(group.id), report).await?;
     trial.doubts.extend(check.doubts(&rule, &trial.refused).await);
+    if rule.check.is_some() && trial.images > 0 && rule.is_in_force(call.now()) {
+        trial.doubts.push(format!(
+            "The check is missing for {} in use, whose pulls would be refused at once. With `from DATE`, workers check them first.",
+            counted(trial.images, "image")
+        ));
+    }
     Reply::json(&trial)
+}
+
+/// The full names and tags whose last pulled digest has not passed the check of a rule.
+async fn unchecked_tags(
+    call: &ReportCall,
+    configuration: &Configuration,
+    group: GroupId,
+    rule: &Rule,
+) -> Result<HashSet<(String, Option<String>)>, ApiError> {
+    let Some(check) = &rule.check else { return Ok(HashSet::new()) };
+    let passes =
+        configuration.verdicts.iter().filter(|one| one.group == Some(group) && one.check.as_ref() == Some(check));
+    let passes: HashSet<_> = passes.map(|one| (one.name.clone().unwrap_or_default(), one.digest.to_string())).collect();
+    let from = call.now().before(CHECKS_KEPT).0;
+    let search = PullersQuery { group: Some(group.0), from, to: u64::MAX, ..PullersQuery::default() };
+    let mut pulled = pullers(call, configuration, &[], search).await?.pullers;
+    pulled.sort_by(|one, other| one.last_at.as_str().cmp(other.last_at.as_str()));
+    let mut last = HashMap::new();
+    for Puller { name, tags, digest, .. } in pulled {
+        let has_passed = passes.contains(&(name.clone(), digest));
+        let by_digest = tags.is_empty().then_some(None);
+        last.extend(tags.into_iter().map(Some).chain(by_digest).map(|tag| ((name.clone(), tag), has_passed)));
+    }
+    Ok(last.into_iter().filter(|(_, has_passed)| !has_passed).map(|(image, _)| image).collect())
 }
 
 fn parse_rule(query: &RuleTrialQuery) -> Result<Rule, ApiError> {

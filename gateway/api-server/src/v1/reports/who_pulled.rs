@@ -12,7 +12,9 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::limits;
+use roadstead_proto::records::checks::ChecksQuery;
 use roadstead_proto::records::statistics::{PullersPage, PullersQuery};
+use roadstead_proto::text::counted;
 use roadstead_proto::time::Timestamp;
 use roadstead_records::statistics::pullers::{sum, to_json};
 
@@ -41,14 +43,19 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply, ApiEr
         to,
         ..Default::default()
     };
-    let (digest, image) = query.image.as_deref().map(subject).transpose()?.unwrap_or_default();
+    let finding = query.image.as_deref().map(str::trim).filter(|text| is_finding(text));
+    let (digest, image) =
+        query.image.as_deref().filter(|_| finding.is_none()).map(subject).transpose()?.unwrap_or_default();
     // The host of an upstream may have a path, so the repository may be any end of the name.
     if let Some(image) = &image {
         let path = image.repository.as_str();
         let ends = path.match_indices('/').map(|(at, _)| &path[at + 1..]).chain([path]).map(str::to_owned);
         search.repositories = ends.chain(image.repository.official().map(|name| name.to_string())).collect();
     }
-    let mut answer = pullers(&call, &configuration, digest.as_slice(), search).await?;
+    let mut answer = match finding {
+        Some(finding) => with_finding(&call, &configuration, finding, search).await?,
+        None => pullers(&call, &configuration, digest.as_slice(), search).await?,
+    };
     if let Some(image) = &image {
         answer.pullers.retain(is_of(image));
     }
@@ -60,6 +67,33 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply, ApiEr
     }
     let incomplete = answer.missing.first().map(|_| (INCOMPLETE, HeaderValue::from_static("true")));
     Ok(Reply::new(answer.to_csv(), csv::MEDIA_TYPE).with(incomplete.into_iter().collect()))
+}
+
+/// Whether the text is an ID such as `CVE-2027-1234`. The name of an image has no capitals.
+fn is_finding(text: &str) -> bool {
+    let Some((kind, _)) = text.split_once('-').filter(|_| !text.contains('/')) else { return false };
+    kind == "cve" || kind == "ghsa" || (!kind.is_empty() && kind.bytes().all(|byte| byte.is_ascii_uppercase()))
+}
+
+/// Who has got a digest in which a check has found something.
+async fn with_finding(
+    call: &ReportCall,
+    configuration: &Configuration,
+    finding: &str,
+    search: PullersQuery,
+) -> Result<Pullers, ApiError> {
+    let query = ChecksQuery { group: search.group, finding: finding.to_owned(), ..ChecksQuery::default() };
+    let slot = call.services.usage_reports.take(&call.caller.group).await;
+    let page = newest_available(|consistency| call.common.meta.checks(&query, consistency)).await?;
+    drop(slot);
+    let digests: Vec<Digest> = page.runs.iter().filter_map(|run| run.digest.parse().ok()).collect();
+    let mut answer =
+        if digests.is_empty() { Pullers::default() } else { pullers(call, configuration, &digests, search).await? };
+    answer.missing.push(format!("It covers only images that a check has scanned: {}.", counted(page.lists, "result")));
+    if page.cut_lists > 0 {
+        answer.missing.push(format!("{} had more findings than are kept.", counted(page.cut_lists, "result")));
+    }
+    Ok(answer)
 }
 
 /// Reads a digest, or an image without one. The digest of `name@digest` is looked for under all names.
@@ -95,9 +129,11 @@ fn is_of(image: &ImageReference) -> impl Fn(&Puller) -> bool {
     }
 }
 
-/// The verdicts that hold in a group, or in any.
+/// The verdicts that hold in a group, or in any, without the passes of checks.
 pub(crate) fn verdicts(all: &Configuration, group: Option<GroupId>) -> impl Iterator<Item = &Verdict> {
-    all.verdicts.iter().filter(move |one| group.is_none() || one.group.is_none() || one.group == group)
+    all.verdicts
+        .iter()
+        .filter(move |one| one.check.is_none() && (group.is_none() || one.group.is_none() || one.group == group))
 }
 
 /// Who has got one of `digests`, or a digest that was recalled with one. Without digests, `search` alone decides.

@@ -3,3 +3,4 @@
 pub(crate) mod registries;
 pub(crate) mod rules;
 pub(crate) mod upstreams;
+pub(crate) mod webhooks;

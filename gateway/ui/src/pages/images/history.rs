@@ -58,13 +58,13 @@ impl<'a> History<'a> {
     /// opens.
     fn action(&self, seen: &TagDigest) -> Option<(&'static str, String)> {
         let Explanation { name, reference, .. } = self.explained;
-        let label = match seen.held_until {
+        let label = match seen.held_until.is_some() || seen.missing_check.is_some() {
             _ if seen.is_blocked() => return None,
-            Some(_) => return self.may_change.then(|| ("Release", self.who(seen) + "&release=yes")),
-            None if self.is_served(seen) && self.explained.pin().is_some() => return None,
-            None if self.is_served(seen) => "Pin",
-            None if seen == &self.explained.by_rules.history[0] => return None,
-            None => "Roll back",
+            true => return self.may_change.then(|| ("Release", self.who(seen) + "&release=yes")),
+            false if self.is_served(seen) && self.explained.pin().is_some() => return None,
+            false if self.is_served(seen) => "Pin",
+            false if seen == &self.explained.by_rules.history[0] => return None,
+            false => "Roll back",
         };
         let values =
             Fields::of("effect", "pin").with("image", format!("{name}:{reference}")).with("digest", &seen.digest);

@@ -4,8 +4,8 @@ use askama::Template;
 use axum::extract::Path;
 use futures::future::join_all;
 use roadstead_api::{
-    Explanation, ExplanationQuery, FullRegistry, ImageDetails, ImageDetailsQuery, ImageTag, Rule, TeamPulls, Time,
-    Usage, v1,
+    CheckResult, CheckState, Explanation, ExplanationQuery, FullRegistry, ImageDetails, ImageDetailsQuery, ImageTag,
+    Rule, TeamPulls, Time, Usage, v1,
 };
 use roadstead_proto::configuration::rule::{ClientRules, GroupRules};
 use roadstead_proto::image::name::{Tag, split_host};
@@ -146,6 +146,15 @@ async fn choose_registry<'a>(
     }
     let mut registries = registries.iter();
     registries.find(|registry| wanted.is_none_or(|id| registry.common.id == id)).ok_or_else(PageError::not_found)
+}
+
+fn sign_of(result: &CheckResult) -> Sign {
+    match result.state {
+        CheckState::Passed => Sign::Well,
+        CheckState::Failed if result.has_passed => Sign::Warn,
+        CheckState::Failed => Sign::Bad,
+        CheckState::Waiting | CheckState::Running => Sign::Waiting,
+    }
 }
 
 impl ImagePage<'_> {

@@ -15,7 +15,7 @@ use crate::visit::Visit;
 
 pub async fn scheduled(visit: &Visit, id: u64) -> Result<Option<ScheduledWarmUp>> {
     let warm_up = optional(visit.api.call(v1::SHOW_WARM_UP.id(id)).await)?;
-    Ok(warm_up.filter(|warm_up| !warm_up.images.is_empty()))
+    Ok(warm_up.filter(|warm_up| !warm_up.is_empty()))
 }
 
 #[derive(Template)]
@@ -48,6 +48,7 @@ pub async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
     let values = match &warm_up {
         Some(warm_up) => Fields::of("images", warm_up.images.join("\n"))
             .with("platforms", warm_up.platforms.join(", "))
+            .with("pulled_days", warm_up.pulled_days.map(|days| days.to_string()).unwrap_or_default())
             .with("every_hours", warm_up.every_hours),
         None => Fields::of("every_hours", WARM_UP_HOURS_DEFAULT),
     };
@@ -76,7 +77,9 @@ async fn carry_out(visit: &Visit, id: u64) -> Result {
             visit.done(&address(id), "No images are downloaded regularly any more.")
         }
         "schedule" => {
-            let fields = WarmUpSpec { warm_up, every_hours: Some(form.parsed("every_hours").unwrap_or(0)) };
+            let pulled_days = form.has("pulled_days").then(|| form.parsed("pulled_days").unwrap_or(0));
+            let fields =
+                WarmUpSpec { warm_up, pulled_days, every_hours: Some(form.parsed("every_hours").unwrap_or(0)) };
             visit.api.call(v1::SCHEDULE_WARM_UP.id(id).fields(&fields)).await?;
             visit.done(&address(id), "The warm-up was saved.")
         }

@@ -146,6 +146,7 @@ async fn send(visit: &Visit) -> Result<NewToken> {
         return Err(PageError::field("days", "must be 1 to 65,535, or empty"));
     }
     let fields = TokenSpec {
+        check: None,
         name: visit.form.text("name").to_owned(),
         group_id,
         role,
@@ -213,6 +214,7 @@ mod tests {
     fn the_headline_names_what_expires_soon() {
         let day = |number: u32| Timestamp(0).after(DAY * number);
         let token = |end: &Option<u32>| Token {
+            check: None,
             id: 1,
             name: "ci".to_owned(),
             group_id: 1,

@@ -1,15 +1,22 @@
 //! Explains how rules affect a pull: pins (which fix a tag to a digest), cooldowns (which hold back new digests) and
 //! warnings. Real pulls use the same decision functions.
 
+use std::collections::HashSet;
+
 use roadstead_access::authorization::{Candidate, Denial};
-use roadstead_api::{DecidingRule, Rule, RuleOutcome, TagDigest};
+use roadstead_api::{CheckResult, DecidingRule, Rule, RuleOutcome, TagDigest};
 use roadstead_base::telemetry::steps;
-use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::rule::{DigestChoice, Effect, time_text};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::image::tag_history::{DigestTags, SeenDigest};
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::records::checks::{CheckRun, ChecksQuery};
 use roadstead_proto::records::story::Step;
+
+use crate::call::Call;
+use crate::error::ApiError;
 
 #[derive(Default)]
 pub(super) struct ByRules {
@@ -33,15 +40,20 @@ impl ByRules {
             |seen: &SeenDigest| rules.end_of_hold(rules.cooldown(tag)?, seen).filter(|_| Some(seen.digest) != digest);
         let rule = choice.and_then(|choice| choice.rule).or_else(|| rules.cooldown(tag));
         let notice = candidate.notice(upstream, choice.and_then(|choice| choice.notice()));
+        let missing_check = |seen: &SeenDigest| rules.missing_check(Some(tag), seen.digest, None)?.rule.check.as_ref();
         let shown = |seen: &SeenDigest| TagDigest {
             digest: seen.digest.to_string(),
             first_seen_at: seen.first_seen_at.into(),
             held_until: held_until(seen).filter(|_| rules.blocking(seen.digest).is_none()).map(Into::into),
             verdict: rules.verdict_on(seen.digest).map(|verdict| verdict.kind.into()),
+            missing_check: missing_check(seen).filter(|_| Some(seen.digest) != digest).map(ToString::to_string),
         };
         let newer = history.iter().take_while(|seen| Some(seen.digest) != digest);
         let held = newer.filter(|_| choice.is_some()).filter_map(|seen| match rules.blocking(seen.digest) {
             Some(verdict) => Some(Step::new(format!("The newer image {verdict}."))),
+            None if let Some(check) = missing_check(seen) => {
+                Some(Step::new(format!("The newer image {} has not passed the check `{check}`.", seen.digest)))
+            }
             None => Some(steps::held(seen.digest, &time_text(held_until(seen)?))),
         });
         let unconfirmed =
@@ -52,6 +64,7 @@ impl ByRules {
                 selected_by: rule.map(|one| DecidingRule { index: one.number, rule: Rule::from(&one.rule) }),
                 warning: notice.map(|notice| notice.text().to_owned()),
                 history: history.iter().map(shown).collect(),
+                checks: Vec::new(),
             },
             digest,
             is_pinned: rule.is_some_and(|one| one.rule.effect == Effect::Pin),
@@ -80,9 +93,37 @@ impl ByRules {
             Ok(DigestChoice::Confirm { digest, .. }) => {
                 explained.steps.push(Step::new(format!("It is served only if the upstream still has {digest}.")));
             }
-            Err(held) => explained.denial = explained.denial.or(Some(Denial::of_cooldown(held, upstream))),
+            Err(why) => explained.denial = explained.denial.or(Some(Denial::of_choice(why, upstream))),
         }
         explained.outcome.warning = candidate.notice(upstream, warning).map(|notice| notice.text().to_owned());
         explained
+    }
+
+    /// Reads the checks of the served digest and of the newer ones under the full name `name`.
+    pub(super) async fn add_checks(
+        &mut self,
+        call: &Call,
+        group: GroupId,
+        name: &str,
+        served: Option<Digest>,
+    ) -> Result<(), ApiError> {
+        const NEWEST: usize = 3;
+        let unchecked = self.denial.as_mut().and_then(|denial| denial.unchecked.as_deref_mut());
+        let served = served.map(|digest| digest.to_string());
+        let newer =
+            self.outcome.history.iter().map(|seen| seen.digest.clone()).take_while(|one| Some(one) != served.as_ref());
+        let digests =
+            newer.take(NEWEST).chain(served.clone()).chain(unchecked.as_ref().map(|one| one.digest.to_string()));
+        let mut known = HashSet::new();
+        let digests = digests.filter(|digest| known.insert(digest.clone())).collect();
+        let query = ChecksQuery { group: Some(group.0), digests, ..ChecksQuery::default() };
+        let mut runs = call.common.meta.checks(&query, Consistency::Local).await?.runs;
+        runs.retain(|run| run.name == name);
+        if let Some(one) = unchecked {
+            let is_missed = |run: &&CheckRun| run.digest == one.digest.to_string() && run.check == one.check.as_str();
+            one.failure = runs.iter().find(is_missed).filter(|run| run.failures > 0).map(CheckRun::last_line);
+        }
+        self.outcome.checks = runs.into_iter().map(|run| CheckResult::new(run, call.now())).collect();
+        Ok(())
     }
 }

@@ -1,6 +1,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Time;
+
 /// The keys that encrypt the stored secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Secrets {
@@ -27,4 +29,17 @@ pub struct Resealed {
     /// The number of secrets that are still encrypted with another key. Either this gateway's key file lacks that key,
     /// or the secret was changed during the re-encryption.
     pub left: u64,
+}
+
+/// A key that signs Roadstead's own short-lived tokens.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SigningKey {
+    /// The ID of the signing key. It is the `kid` of the tokens that the key signs.
+    pub id: u64,
+    /// When the signing key was added.
+    pub created_at: Time,
+    /// When the key was taken out of use for signing; null if it is still active.
+    pub retired_at: Option<Time>,
+    /// Whether the key signs new tokens.
+    pub signs: bool,
 }

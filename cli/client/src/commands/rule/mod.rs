@@ -1,8 +1,10 @@
 //! `roadstead rule`: lists, adds, edits, removes and tries out the rules of a group. A rule can warn about an image,
 //! replace it, refuse it or delay it.
 
-use std::collections::BTreeSet;
+pub(crate) mod check;
+mod check_program;
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use anyhow::{Context as _, anyhow, bail};
@@ -27,6 +29,7 @@ Add a rule, and show which past pulls it would have applied to
   deny quay.io/**                                  refuse it
   allow quay.io/prometheus/*                       make an exception to these three
   cooldown ** 3d                                   hold new digests of tags; `3d strict` holds new tags too
+  require dhi.io/** passes signed                  serve only digests that passed; see `roadstead check run`
   pin python:3.13 to sha256:…                      see `roadstead tag pin`
 
 A rule holds in all registries of the group. It may end with `in REGISTRY`, `from DATE`, `until DATE` and `for TEAM, …`:
@@ -98,7 +101,7 @@ pub struct Fields {
     /// The image that a warning or a refusal recommends
     #[arg(long, value_name = "IMAGE")]
     instead: Option<Note>,
-    /// Accept a missing replacement or digest, a host without an upstream, or a team that has not pulled
+    /// Add the rule despite doubts, such as a missing replacement or images in use that it would refuse
     #[arg(long)]
     yes: bool,
     #[command(flatten)]

@@ -1,0 +1,94 @@
+//! `roadstead webhook`: adds, lists, tests and deletes the receivers of a group's notices.
+
+use std::io::{self, IsTerminal as _};
+
+use roadstead_api::{GroupName, Webhook, WebhookName, WebhookSpec, v1};
+use roadstead_cli_common::api::Api;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::text::{count, shell_word};
+use serde_json::json;
+
+use crate::error::{InputError, Result};
+use crate::find;
+use crate::output::{Column, CommandOutput, cell, joined, optional, time_or, yes_or_no};
+
+#[derive(Debug, clap::Args)]
+pub struct Target {
+    /// Its name, unique in its group
+    name: String,
+    /// The group, by number or path [default: that of the default registry]
+    #[arg(long)]
+    group: Option<GroupName>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// List the webhooks, and whether they accept their notices
+    List {
+        /// The group, by number or path [default: that of the default registry]
+        #[arg(long)]
+        group: Option<GroupName>,
+    },
+    /// Add or replace a webhook; its address is a secret, and is read from standard input
+    Add {
+        #[command(flatten)]
+        target: Target,
+        /// Only about the images that this team uses; can be repeated
+        #[arg(long = "team", value_name = "TEAM")]
+        teams: Vec<String>,
+        /// Also tell it when a tag has moved
+        #[arg(long)]
+        moves: bool,
+    },
+    /// Send a test message
+    Test(Target),
+    /// Delete a webhook and the notices that wait for it
+    Delete(Target),
+}
+
+const COLUMNS: [Column<Webhook>; 7] = [
+    ("NAME", |one| cell(&one.name)),
+    ("HOST", |one| cell(&one.host)),
+    ("TEAMS", |one| if one.teams.is_empty() { "all".to_owned() } else { joined(&one.teams) }),
+    ("MOVES", |one| yes_or_no(one.reports_moves)),
+    ("WAITING", |one| count(one.pending)),
+    ("DELIVERED", |one| time_or(one.delivered_at.as_ref(), "never")),
+    ("ERROR", |one| optional(one.error.as_ref())),
+];
+
+fn read_address() -> io::Result<String> {
+    if io::stdin().is_terminal() {
+        return rpassword::prompt_password("Address of the webhook: ");
+    }
+    io::stdin().lines().next().unwrap_or_else(|| Ok(String::new()))
+}
+
+pub async fn run(api: &Api, command: Command) -> Result {
+    Ok(match command {
+        Command::List { group } => {
+            let all = api.call("list the webhooks", v1::LIST_WEBHOOKS.id(find::group(api, group).await?)).await?;
+            CommandOutput::list(&COLUMNS, all, "No webhooks; add one with `roadstead webhook add NAME`.")
+        }
+        Command::Add { target: Target { name, group }, teams, moves } => {
+            let address = Some(Secret::new(read_address().map_err(InputError::Stdin)?));
+            let text =
+                format!("The webhook was added. `roadstead webhook test {}` sends a message.\n", shell_word(&name));
+            let spec = WebhookSpec { name: WebhookName { name }, address, teams, reports_moves: moves };
+            let added =
+                api.call("add the webhook", v1::PUT_WEBHOOK.id(find::group(api, group).await?).fields(&spec)).await?;
+            let secret =
+                format!("\nThe secret of its signatures, which is not shown again:\n\n{}\n", cell(&added.secret));
+            CommandOutput::new(text + &secret, added.into_json())
+        }
+        Command::Test(Target { name, group }) => {
+            let request = v1::TEST_WEBHOOK.id(find::group(api, group).await?).fields(&WebhookName { name });
+            api.call("test the webhook", request).await?;
+            CommandOutput::new("The receiver has accepted the message.\n", json!({}))
+        }
+        Command::Delete(Target { name, group }) => {
+            let request = v1::DELETE_WEBHOOK.id(find::group(api, group).await?).fields(&WebhookName { name });
+            api.call("delete the webhook", request).await?;
+            CommandOutput::new("The webhook was deleted.\n", json!({}))
+        }
+    })
+}

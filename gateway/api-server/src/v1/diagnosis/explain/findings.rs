@@ -1,0 +1,208 @@
+//! Turns what was found out about a pull into the explanation.
+
+use std::sync::Arc;
+
+use roadstead_access::authorization::{Candidate, Denial, Permit};
+use roadstead_api::{self as api, DecidingRule, ExplainedUpstream, Explanation, Rule, Time, Verdict};
+use roadstead_base::telemetry::steps;
+use roadstead_cache::resolve::PullForecast;
+use roadstead_metadata::snapshot::{RegistryView, UpstreamView};
+use roadstead_proto::cache::entry::{ContentAccess, Freshness, TagEntry};
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::metadata::query::ContentView;
+use roadstead_proto::records::story::Step;
+
+use super::by_rules::ByRules;
+use super::is_in_a_region;
+use super::stored_images::ImageContent;
+use crate::call::DiagnosisCall;
+
+fn freshness_name(freshness: Freshness) -> api::Freshness {
+    match freshness {
+        Freshness::Fresh => api::Freshness::Fresh,
+        Freshness::Stale => api::Freshness::Stale,
+        Freshness::Expired => api::Freshness::Expired,
+    }
+}
+
+/// What a pull would do, and what is cached of the image.
+pub(super) struct Findings<'a> {
+    pub(super) registry: &'a RegistryView,
+    pub(super) repository: &'a RepositoryName,
+    pub(super) reference: &'a Reference,
+    /// The authorisation of the pull, with the upstreams that may be asked, or the rule that denies the pull.
+    pub(super) permit: Result<&'a Permit, &'a Denial>,
+    /// Predicts how a pull would resolve the tag: which cached copy it would use, or which upstream it would ask. Empty
+    /// for a pull by digest.
+    pub(super) foreseen: PullForecast,
+    pub(super) hidden: Vec<UpstreamId>,
+    /// The upstreams that have delivered the tag.
+    pub(super) tagged: Vec<(UpstreamId, TagCopy)>,
+    pub(super) by_rules: ByRules,
+    /// The upstream that has the image, or else the first one.
+    pub(super) source: Option<UpstreamId>,
+    /// The candidate whose image a cooldown keeps, because another upstream has taken the name over.
+    pub(super) previous: Option<Candidate>,
+    pub(super) digest: Option<Digest>,
+    pub(super) content: ContentView,
+    pub(super) image: ImageContent,
+}
+
+/// The cache state of a tag that was fetched from an upstream at some time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum TagCopy {
+    Cached(Digest),
+    /// The tag is recorded, but its manifest is no longer stored.
+    Evicted,
+    /// The tag was cached from this upstream, but has since been purged or invalidated. Its record is kept, so that a
+    /// later upstream in the lookup order cannot serve a different image under that tag.
+    Reserved,
+}
+
+impl Findings<'_> {
+    /// The upstreams that may be asked, in order.
+    fn allowed(&self) -> &[Arc<UpstreamView>] {
+        self.permit.as_ref().map_or(&[], |permit| &permit.registry().upstreams)
+    }
+
+    /// Whether a rule serves a different digest instead of the tag's current one.
+    fn is_older(&self) -> bool {
+        let current = self.by_rules.outcome.history.first().map(|seen| &seen.digest);
+        self.by_rules.digest.is_some_and(|digest| current != Some(&digest.to_string()))
+    }
+
+    fn denial(&self) -> Option<&Denial> {
+        self.permit.err().or(self.by_rules.denial.as_ref())
+    }
+
+    /// Finds the first allowed upstream that is known to have this digest in this repository. Returns the upstream and
+    /// the metadata record that says so.
+    fn access(&self) -> Option<(UpstreamId, &ContentAccess)> {
+        let permit = self.permit.ok()?;
+        let mut with_access = self.content.upstreams.iter().filter(|at| permit.allows(at.upstream));
+        with_access.find_map(|at| Some((at.upstream, at.access.as_ref()?)))
+    }
+
+    /// Builds the explanation. The caller fills in its fields `image`, `needs_token` and `who_may_pull`, and the failed
+    /// pulls.
+    pub(super) fn explained(&self, call: &DiagnosisCall, steps: Vec<Step>) -> Explanation {
+        let access = self.access();
+        let stored_at = access.filter(|_| is_in_a_region(&self.content)).map(|(upstream, _)| upstream);
+        let first = self.allowed().first().map(|view| view.upstream.id);
+        let (freshness, answered_by, asked_first) = match &self.foreseen.copy {
+            // The content of a digest never changes, so a stored copy is always fresh.
+            _ if self.reference.tag().is_none() || self.by_rules.is_pinned => match stored_at {
+                Some(_) => (api::Freshness::Fresh, stored_at, None),
+                None => (api::Freshness::Absent, None, first),
+            },
+            Some(_) if self.is_older() && stored_at.is_none() => (api::Freshness::Absent, None, first),
+            Some((freshness, upstream, _)) => (freshness_name(*freshness), Some(*upstream), self.foreseen.asks),
+            None => (api::Freshness::Absent, None, self.foreseen.asks),
+        };
+        let entry = self.foreseen.copy.as_ref().map(|(_, _, entry)| entry).filter(|_| !self.by_rules.is_pinned);
+        Explanation {
+            registry_id: self.registry.registry.id.0,
+            image: String::new(),
+            repository: self.repository.to_string(),
+            name: (self.source.and_then(|id| self.registry.upstream(id)))
+                .map_or_else(|| self.repository.to_string(), |view| view.full_name(self.repository)),
+            reference: self.reference.to_string(),
+            steps: self.steps(steps, freshness, asked_first),
+            by_rules: self.by_rules.outcome.clone(),
+            refused: self.denial().map(ToString::to_string),
+            digest: self.digest.map(|digest| digest.to_string()),
+            size: access.map(|(_, access)| access.size),
+            media_type: access.map(|(_, access)| access.media_type.to_string()),
+            freshness,
+            checked_at: entry.map(|entry| entry.checked_at.into()),
+            fresh_until: entry.and_then(|entry| self.fresh_until(call, answered_by?, entry, freshness)),
+            answered_by: answered_by.map(|id| id.0),
+            asked_first: asked_first.map(|id| id.0),
+            stored: self.content.location.is_some() && access.is_some(),
+            stored_elsewhere: !self.content.elsewhere.is_empty() && access.is_some(),
+            stored_images: self.image.images.clone(),
+            upstreams: (1..).zip(&self.registry.upstreams).map(|(at, view)| self.upstream(at, view)).collect(),
+            needs_token: true,
+            who_may_pull: None,
+            last_failure: None,
+            deletion: None,
+        }
+    }
+
+    /// The steps that a pull would take, worded like the recorded steps of a real pull.
+    fn steps(&self, mut all: Vec<Step>, freshness: api::Freshness, asked_first: Option<UpstreamId>) -> Vec<api::Step> {
+        if let Some(denial) = self.denial() {
+            return vec![api::Step::foreseen(steps::denied(denial))];
+        }
+        all.extend(self.by_rules.steps.iter().cloned());
+        let allowed = || self.allowed().iter().map(|view| &view.upstream);
+        match (freshness, asked_first) {
+            (api::Freshness::Fresh, None) => all.push(steps::cached()),
+            (api::Freshness::Absent, _) if allowed().any(|upstream| self.hidden.contains(&upstream.id)) => {}
+            (api::Freshness::Absent, _) if self.is_older() => all.push(steps::chosen_is_not_cached()),
+            (api::Freshness::Absent, _)
+                if self.digest.is_none() || self.reference.tag().is_none() || self.by_rules.is_pinned =>
+            {
+                all.push(steps::not_cached());
+            }
+            _ => all.push(steps::unconfirmed()),
+        }
+        if freshness != api::Freshness::Fresh {
+            let before = allowed().take_while(|upstream| Some(upstream.id) != asked_first);
+            let missing = before.filter(|upstream| self.foreseen.not_here.contains(&upstream.id));
+            all.extend(missing.map(|upstream| steps::not_here(&upstream.settings.name)));
+        }
+        let first = allowed().find(|upstream| Some(upstream.id) == asked_first);
+        all.extend(first.map(|upstream| steps::asked(&upstream.settings.name)));
+        all.into_iter().map(api::Step::foreseen).collect()
+    }
+
+    fn fresh_until(
+        &self,
+        call: &DiagnosisCall,
+        upstream: UpstreamId,
+        entry: &TagEntry,
+        freshness: api::Freshness,
+    ) -> Option<Time> {
+        let view = self.registry.upstream(upstream)?;
+        let validity = call.services.client.validity(view, self.reference.tag()?, entry.checked_at, call.now());
+        // A cached tag is normally fresh until its validity period ends. If the upstream has deleted the tag, the copy
+        // stopped being fresh when the gateway noticed the deletion (`gone_since`).
+        let until = entry.gone_since.or_else(|| (!validity.is_zero()).then(|| entry.checked_at.after(validity)))?;
+        // A copy can become stale before `until`, for example because the upstream's password has changed. A stale copy
+        // must not be shown as fresh until a future time, so no time is returned then.
+        (freshness == api::Freshness::Fresh || until <= call.now()).then(|| until.into())
+    }
+
+    fn upstream(&self, position: usize, view: &UpstreamView) -> ExplainedUpstream {
+        let Upstream { id, settings, .. } = &view.upstream;
+        let verdict = view.policy.decide(self.repository, self.reference.tag());
+        let rule =
+            |at: usize| Some(DecidingRule { index: at + 1, rule: Rule::from(settings.rules.as_slice().get(at)?) });
+        let has_access = self.content.upstreams.iter().any(|at| at.upstream == *id && at.access.is_some());
+        let copy = self.tagged.iter().find(|(upstream, _)| upstream == id).map(|(_, copy)| *copy);
+        ExplainedUpstream {
+            id: id.0,
+            name: settings.name.clone(),
+            url: settings.url.to_string(),
+            position,
+            verdict: match &self.permit {
+                _ if !verdict.allowed => Verdict::Denied,
+                Ok(permit) if permit.allows(*id) => Verdict::Allowed,
+                Err(denial) if denial.is_of_group() => Verdict::Allowed,
+                _ => Verdict::NotOwner,
+            },
+            rule: verdict.rule.and_then(rule),
+            cached: (matches!(copy, Some(TagCopy::Cached(_))) && !self.is_older())
+                || (has_access && is_in_a_region(&self.content)),
+            reserved: copy == Some(TagCopy::Reserved),
+            evicted: copy == Some(TagCopy::Evicted),
+            hidden: self.hidden.contains(id),
+            failure: None,
+            not_here: self.foreseen.not_here.contains(id),
+        }
+    }
+}

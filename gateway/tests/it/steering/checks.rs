@@ -1,0 +1,169 @@
+//! A tag serves the last image that has passed its checks. The tests play the worker through the API.
+
+use std::time::Duration;
+
+use roadstead_proto::records::checks::CLAIM;
+use roadstead_synthetic::index::Index;
+use serde_json::{Value, json};
+
+use super::{DATA, RULES, SHOP, image, with_one_upstream, with_python};
+use crate::management_api::{ApiClient, ManagementWorld};
+use crate::support::world::{eventually, pause_time};
+
+const REPORT: &str = "/api/v1/checks/report";
+
+pub(super) struct Worker<'a> {
+    office: &'a ManagementWorld,
+    check: &'static str,
+    token: &'static str,
+}
+
+impl<'a> Worker<'a> {
+    pub(super) async fn of(office: &'a ManagementWorld, check: &'static str) -> Self {
+        Self { office, check, token: office.worker_token(check).await }
+    }
+
+    fn api(&self) -> ApiClient<'_> {
+        self.office.client(Some(self.token))
+    }
+
+    async fn claim(&self) -> Value {
+        self.api().post("/api/v1/checks/claim", json!({ "check": self.check })).await.body
+    }
+
+    /// Waits for the next task, which must be about this image.
+    async fn take(&self, image: &Index) -> Value {
+        let mut task = Value::Null;
+        eventually("a digest is due", async || {
+            task = self.claim().await;
+            !task.is_null()
+        })
+        .await;
+        assert_eq!(task["digest"], image.digest());
+        task
+    }
+
+    pub(super) async fn finish(&self, image: &Index, has_passed: bool, findings: &[&str]) {
+        let task = self.take(image).await;
+        let output = if has_passed { "verified" } else { "a first line\nno signatures found" };
+        let report = json!({
+            "name": task["name"], "digest": task["digest"], "has_passed": has_passed, "output": output, "findings": findings,
+        });
+        assert_eq!(self.api().post(REPORT, report).await.status, 204);
+    }
+}
+
+/// `app:1` needs the check `signed`, which image 1 has passed while its first pull waited.
+pub(super) async fn with_a_passed_image(office: &ManagementWorld) -> Worker<'_> {
+    office.add_rule("require corp.example/app passes signed").await;
+    let (worker, good) = (Worker::of(office, "signed").await, image(1));
+    let (digest, ()) = tokio::join!(office.pull_after_a_night_with(&good), worker.finish(&good, true, &[]));
+    assert_eq!(digest, good.digest());
+    worker
+}
+
+/// A day later, `app:1` has image 2, which has failed. Image 1 has passed its daily check.
+pub(super) async fn fail_a_new_image(office: &ManagementWorld, worker: &Worker<'_>) {
+    office.wait_days(1).await;
+    worker.finish(&image(1), true, &[]).await;
+    office.world.upstream().push("app", "1", &image(2));
+    office.maintainer().post("/api/v1/registries/1/warm_up", json!({ "images": ["app:1"] })).await;
+    worker.finish(&image(2), false, &[]).await;
+}
+
+#[tokio::test]
+async fn a_tag_keeps_the_image_that_has_passed_until_a_late_signature_is_found() {
+    let office = with_one_upstream().await;
+    let worker = with_a_passed_image(&office).await;
+    fail_a_new_image(&office, &worker).await;
+    office.evict_all().await;
+    assert!(office.is_stored(&image(1)).await);
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    let refused = office.by_digest(image(2).digest()).await;
+    assert!(refused.message().contains("has failed the check `signed` (no signatures found)"), "{refused:?}");
+    let explained = office.explained("app:1").await;
+    assert_eq!(explained["digest"], image(1).digest());
+    assert!(explained["checks"].to_string().contains("a first line"), "{explained}");
+
+    assert_eq!(worker.claim().await, Value::Null);
+    office.wait(Duration::from_mins(1)).await;
+    worker.finish(&image(2), true, &[]).await;
+    eventually("the tag moves on", async || office.pull_as(SHOP, "app:1").await.digest() == image(2).digest()).await;
+}
+
+#[tokio::test]
+async fn without_a_worker_a_new_tag_is_refused_for_the_teams_of_the_rule_and_a_metric_says_so() {
+    pause_time();
+    let office = with_one_upstream().await;
+    office.add_rule("require corp.example/app passes signed for token:rst_reader").await;
+    office.world.upstream().push("app", "1", &image(1));
+    let refused = office.by_digest("1").await;
+    assert!(refused.message().contains("waits for a worker to run the check `signed`"), "{refused:?}");
+    office.pull_as(DATA, "app:1").await;
+
+    office.wait(Duration::from_mins(6)).await;
+    eventually("it is counted", async || office.world.counted("roadstead_checks_without_worker", " 1").await).await;
+    assert_eq!(office.by_digest(image(1).images()[0].digest()).await.status, 403);
+    office.release(&image(1)).await;
+    office.pull_as(SHOP, "app:1").await;
+}
+
+#[tokio::test]
+async fn before_the_date_of_a_rule_the_images_in_use_are_checked_and_a_silent_worker_loses_its_digest() {
+    let office = with_one_upstream().await;
+    office.pull_after_a_night_with(&image(1)).await;
+    office.add_rule("require corp.example/app passes signed from 1970-02-01").await;
+    let worker = Worker::of(&office, "signed").await;
+    worker.take(&image(1)).await;
+    assert_eq!(worker.claim().await, Value::Null);
+    office.pull_as(SHOP, "app:1").await;
+    office.wait(CLAIM).await;
+    worker.take(&image(1)).await;
+}
+
+#[tokio::test]
+async fn a_worker_pulls_only_the_digests_of_its_check_and_passes_no_other() {
+    let office = with_python().await;
+    office.pull_as(SHOP, "all/dhi.io/python:3.13").await;
+    office.pull_as(SHOP, "library/python:3.9").await;
+    office.add_rule("require docker.io/** passes signed").await;
+    office.add_rule("require dhi.io/** passes scanned").await;
+    let worker = Worker::of(&office, "signed").await;
+    let task = worker.take(&image(1)).await;
+    let covered = task["reference"].as_str().unwrap().replace('@', "/manifests/");
+    let uncovered = format!("all/dhi.io/python/manifests/{}", image(2).digest());
+    let its_layer = format!("all/dhi.io/python/blobs/{}", image(2).images()[0].layers()[0].digest());
+    for secret in [worker.token, task["password"].as_str().unwrap()] {
+        assert_eq!(office.request_as(secret, &covered).await.status, 200);
+        for path in [&uncovered, &its_layer, "library/python/manifests/3.9", "library/python/tags/list"] {
+            assert_eq!(office.request_as(secret, path).await.status, 403, "{path}");
+        }
+    }
+    Worker::of(&office, "scanned").await.take(&image(2)).await;
+    let pass = json!({ "name": "dhi.io/python", "digest": image(2).digest(), "has_passed": true });
+    worker.api().post(REPORT, pass).await.not_found();
+    let claim = worker.api().post("/api/v1/checks/claim", json!({ "check": "scanned" })).await;
+    claim.refused("check", "must be `signed`, for which the token was created");
+}
+
+#[tokio::test]
+async fn a_finding_after_a_pass_blocks_nothing_and_who_names_the_teams() {
+    let office = with_one_upstream().await;
+    let worker = with_a_passed_image(&office).await;
+    office.wait_days(1).await;
+    worker.finish(&image(1), false, &["CVE-2027-1234"]).await;
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    let who = async |finding| office.maintainer().get(&format!("/api/v1/pullers?image={finding}")).await.body;
+    let is_named = async || who("cve-2027-1234").await["pullers"][0]["principal"] == "token:rst_reader";
+    eventually("the pull is counted", is_named).await;
+    assert_eq!(who("CVE-2027-1").await["pullers"], json!([]));
+}
+
+#[tokio::test]
+async fn the_trial_of_a_rule_says_that_an_image_in_use_would_be_refused() {
+    let office = with_one_upstream().await;
+    office.pull_after_a_night_with(&image(1)).await;
+    let trial = format!("{RULES}/trial?rule=require corp.example/app passes signed");
+    let doubts = async || office.reader().get(&trial).await.body["doubts"].to_string();
+    eventually("the pull is counted", async || doubts().await.contains("missing for 1 image in use")).await;
+}

@@ -1,0 +1,154 @@
+//! Webhooks hear once of what happens to the images that their teams use.
+
+use std::time::Duration;
+
+use roadstead_synthetic::registry::Fault as UpstreamFault;
+use serde_json::{Value, json};
+
+use super::checks::{fail_a_new_image, with_a_passed_image};
+use super::{SHOP, image, with_one_upstream};
+use crate::management_api::ManagementWorld;
+use crate::support::webhook_receiver::{Fault, Receiver};
+use crate::support::world::{eventually, pause_time};
+
+const WEBHOOKS: &str = "/api/v1/groups/1/webhooks";
+const MINUTE: Duration = Duration::from_mins(1);
+
+impl ManagementWorld {
+    async fn add_webhook(&self, mut fields: Value) -> Receiver {
+        let receiver = Receiver::start().await;
+        fields["address"] = json!(receiver.address);
+        let added = self.maintainer().put(WEBHOOKS, fields).await;
+        assert!(added.body["secret"].is_string(), "{added:?}");
+        receiver
+    }
+
+    async fn until_first_webhook(&self, field: &str, holds: impl Fn(&Value) -> bool) {
+        eventually(field, async || holds(&self.maintainer().get(WEBHOOKS).await.body[0][field])).await;
+    }
+
+    /// Waits for this many notices to the first webhook, and returns them. They come in one message.
+    async fn next_message(&self, receiver: &Receiver, count: usize) -> Vec<Value> {
+        self.until_first_webhook("pending", |pending| pending == count).await;
+        self.wait(10 * MINUTE).await;
+        self.until_first_webhook("pending", |pending| pending == 0).await;
+        let notices = receiver.inbox().accepted.last().unwrap()["notices"].as_array().unwrap().clone();
+        assert_eq!(notices.len(), count);
+        notices
+    }
+}
+
+#[tokio::test]
+async fn a_bad_day_is_one_signed_message_from_one_gateway_and_only_for_the_teams_concerned() {
+    pause_time();
+    let office = with_one_upstream().await;
+    for seed in [1, 2] {
+        office.pull_after_a_night_with(&image(seed)).await;
+    }
+    let _second = office.world.second_gateway().await;
+    let shop = office.add_webhook(json!({ "name": "a", "teams": ["token:rst_reader"] })).await;
+    let data = office.add_webhook(json!({ "name": "b", "teams": ["token:rst_maintainer"] })).await;
+    office.add_rule("deny corp.example/app from 1970-01-08").await;
+    office.add_rule("deny corp.example/unused from 1970-01-08").await;
+    office.recall(image(2).digest()).await;
+
+    let notices = office.next_message(&shop, 2).await;
+    let recalled = notices.iter().find(|notice| notice["kind"] == "recalled").unwrap();
+    assert_eq!([&recalled["image"], &recalled["digest"]], ["corp.example/app", image(2).digest()]);
+    assert_eq!(recalled["teams"], json!(["token:rst_reader"]));
+    let text = shop.inbox().accepted[0]["text"].to_string();
+    assert!(
+        text.contains("was recalled: it is poisoned") && text.contains("will be refused from 1970-01-08"),
+        "{text}"
+    );
+    assert!(shop.inbox().attempts[0]["webhook-signature"].as_bytes().starts_with(b"v1,"));
+    assert_eq!((shop.inbox().attempts.len(), data.inbox().attempts.len()), (1, 0));
+}
+
+#[tokio::test]
+async fn a_receiver_that_hangs_redirects_or_is_down_for_an_hour_gets_its_notice_once_it_is_back() {
+    pause_time();
+    let mut office = with_one_upstream().await;
+    for seed in [1, 2] {
+        office.pull_after_a_night_with(&image(seed)).await;
+    }
+    let (receiver, elsewhere) = (office.add_webhook(json!({ "name": "chat" })).await, Receiver::start().await);
+    office.recall(image(2).digest()).await;
+    office.until_first_webhook("pending", |pending| pending == 1).await;
+    let redirect = Fault::RedirectTo(elsewhere.address.clone());
+    for (fault, said) in [(Fault::Hang, "does not answer"), (redirect, "redirects"), (Fault::Unavailable, "503")] {
+        receiver.inbox().fault = Some(fault);
+        let before = receiver.inbox().attempts.len();
+        office.wait(20 * MINUTE).await;
+        eventually("it is tried", async || receiver.inbox().attempts.len() > before).await;
+        office.pull_as(SHOP, "app:1").await;
+        office.until_first_webhook("error", |error| error.to_string().contains(said)).await;
+    }
+    office.world.restart().await;
+    receiver.inbox().fault = None;
+    assert_eq!(office.next_message(&receiver, 1).await[0]["kind"], "recalled");
+    let inbox = receiver.inbox();
+    assert!(inbox.attempts.iter().all(|headers| headers["webhook-id"] == inbox.attempts[0]["webhook-id"]));
+    assert_eq!((inbox.accepted.len(), elsewhere.inbox().attempts.len()), (1, 0));
+}
+
+#[tokio::test]
+async fn a_failed_check_and_a_new_finding_are_each_told_once() {
+    pause_time();
+    let office = with_one_upstream().await;
+    let worker = with_a_passed_image(&office).await;
+    let receiver = office.add_webhook(json!({ "name": "chat" })).await;
+    fail_a_new_image(&office, &worker).await;
+    office.wait(MINUTE).await;
+    worker.finish(&image(2), false, &[]).await;
+    let failed = office.next_message(&receiver, 1).await.remove(0);
+    assert_eq!(
+        [&failed["kind"], &failed["digest"], &failed["new_digest"]],
+        ["failed", image(1).digest(), image(2).digest()]
+    );
+
+    office.recall(image(2).digest()).await;
+    office.wait_days(1).await;
+    worker.finish(&image(1), false, &["CVE-2027-1234"]).await;
+    assert!(office.next_message(&receiver, 1).await[0]["text"].to_string().contains("CVE-2027-1234"));
+    assert_eq!(receiver.notices().len(), 2);
+}
+
+#[tokio::test]
+async fn a_tag_in_use_is_followed_without_a_pull_when_it_moves_and_when_it_vanishes() {
+    pause_time();
+    let office = with_one_upstream().await;
+    office.add_rule("cooldown corp.example/app 3d").await;
+    office.pull_after_a_night_with(&image(1)).await;
+    let pullers = async || office.maintainer().get("/api/v1/pullers").await.body["pullers"].clone();
+    eventually("the pull is counted", async || pullers().await != json!([])).await;
+    let receiver = office.add_webhook(json!({ "name": "chat", "reports_moves": true })).await;
+    let follow = async |days: u32| {
+        let saved =
+            office.maintainer().put("/api/v1/registries/1/warm_up", json!({ "images": [], "pulled_days": days })).await;
+        assert_eq!(saved.status, 200, "{saved:?}");
+    };
+    office.world.upstream().push("app", "1", &image(2));
+    follow(7).await;
+    let notices = office.next_message(&receiver, 2).await;
+    assert_eq!([&notices[0]["kind"], &notices[1]["kind"]], ["held", "moved"]);
+
+    office.world.upstream().set_faults([UpstreamFault::status(404, "MANIFEST_UNKNOWN")]);
+    follow(8).await;
+    assert_eq!(office.next_message(&receiver, 1).await[0]["kind"], "vanished");
+}
+
+#[tokio::test]
+async fn an_address_is_a_secret_and_may_not_be_in_a_private_network() {
+    let office = with_one_upstream().await;
+    let receiver = office.add_webhook(json!({ "name": "chat" })).await;
+    assert_eq!(office.maintainer().post(&format!("{WEBHOOKS}/test"), json!({ "name": "chat" })).await.status, 204);
+    assert!(receiver.inbox().accepted[0]["text"].to_string().contains("This is a test"));
+    let audited = office.audited("kind=change", "action").await;
+    let shown = [office.maintainer().get(WEBHOOKS).await.body, json!(audited)].map(|value| value.to_string());
+    assert!(shown.iter().all(|text| text.contains("chat") && !text.contains("hunter2")), "{shown:?}");
+    for address in ["http://169.254.169.254/latest", "http://10.0.0.1/", "file:///etc/passwd"] {
+        let refused = office.maintainer().put(WEBHOOKS, json!({ "name": "inner", "address": address })).await;
+        assert!(refused.status == 400 && refused.body["message"]["address"].is_array(), "{refused:?}");
+    }
+}

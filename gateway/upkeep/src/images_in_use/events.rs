@@ -1,0 +1,161 @@
+//! Decides what the users of an image should be told, and words it.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::Duration;
+
+use roadstead_proto::cache::entry::TagEntry;
+use roadstead_proto::configuration::rule::{Effect, ImageRules, time_text};
+use roadstead_proto::configuration::verdict::VerdictKind;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::Tag;
+use roadstead_proto::records::checks::CheckRun;
+use roadstead_proto::text::{list, short_id};
+use roadstead_proto::time::{DAY, Timestamp};
+
+/// How long before its date a rule is announced.
+const ANNOUNCED: Duration = Duration::from_hours(7 * 24);
+/// One failure is often a signature that comes some seconds after its image.
+const FAILURES_MIN: u32 = 2;
+pub(super) const MOVED: &str = "moved";
+
+/// The runs of a group by full name and digest.
+pub(super) type Runs = HashMap<(String, String), Vec<CheckRun>>;
+
+/// A digest that an account has got.
+pub(super) struct Use<'a> {
+    pub name: &'a str,
+    pub tag: Option<&'a Tag>,
+    pub digest: Digest,
+    pub account: &'a str,
+    pub is_recent: bool,
+    pub entry: Option<&'a TagEntry>,
+    /// The rules for that account.
+    pub rules: &'a ImageRules,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Event {
+    pub kind: &'static str,
+    pub name: String,
+    pub tag: Option<String>,
+    /// The digest in use.
+    pub digest: Digest,
+    /// The newer digest of the tag, if the event is about that.
+    pub new_digest: Option<Digest>,
+    /// What follows the image's name in a sentence.
+    pub predicate: String,
+    /// When it happened. `None` for a condition that lasts, which a new webhook is told too.
+    pub at: Option<Timestamp>,
+    pub accounts: BTreeSet<String>,
+}
+
+/// Events by a text that identifies each one in all rounds.
+#[derive(Default)]
+pub(super) struct Events(pub BTreeMap<String, Event>);
+
+impl Use<'_> {
+    fn event(&self, kind: &'static str, predicate: String) -> Event {
+        let (name, tag) = (self.name.to_owned(), self.tag.map(Tag::to_string));
+        Event { kind, name, tag, digest: self.digest, new_digest: None, predicate, at: None, accounts: BTreeSet::new() }
+    }
+
+    fn runs<'a>(&self, all: &'a Runs, digest: Digest) -> &'a [CheckRun] {
+        all.get(&(self.name.to_owned(), digest.to_string())).map_or(&[], Vec::as_slice)
+    }
+
+    fn failed<'a>(&self, all: &'a Runs, digest: Digest) -> impl Iterator<Item = &'a CheckRun> {
+        self.runs(all, digest).iter().filter(|run| run.failures >= FAILURES_MIN)
+    }
+
+    /// The rules that will hit the image soon. Each event comes with what distinguishes it from others of its kind.
+    fn of_rules(&self, runs: &Runs) -> Vec<(String, Event)> {
+        let newest = self.entry.map_or(self.digest, |entry| entry.digest);
+        let mut events = Vec::new();
+        for rule in self.rules.coming(self.tag).into_iter().map(|one| &one.rule) {
+            let from = rule.from.unwrap_or_default();
+            let left = from.since(self.rules.now());
+            let verb = match &rule.check {
+                Some(check) if self.rules.has_passed(newest, check) => continue,
+                // The workers may not have come to it yet.
+                Some(check) if left > DAY && self.failed(runs, newest).all(|run| run.check != check.as_str()) => {
+                    continue;
+                }
+                Some(_) => "lacks a check, and may be refused",
+                None if rule.effect == Effect::Deny => "will be refused",
+                None if rule.effect == Effect::Replace => "will be replaced",
+                None => continue,
+            };
+            let reason = rule.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+            let predicate = format!("{verb} from {} by the rule `{rule}`{reason}", time_text(from));
+            let subject = format!("{rule} {}", self.tag.map_or("", Tag::as_str));
+            events.extend((left <= ANNOUNCED).then(|| (subject, self.event("rule", predicate))));
+        }
+        events
+    }
+
+    fn of_digest(&self, runs: &Runs) -> Vec<(String, Event)> {
+        let (digest, short) = (self.digest, short_id(&self.digest.to_string()));
+        if let Some(recall) = self.rules.blocking(digest).filter(|one| one.kind == VerdictKind::Recalled) {
+            let reason = recall.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+            let event = self.event("recalled", format!("({short}) was recalled{reason}"));
+            return vec![(format!("{digest} {}", recall.at.0), Event { at: Some(recall.at), ..event })];
+        }
+        let mut events = Vec::new();
+        for run in self.runs(runs, digest).iter().filter(|_| self.is_recent) {
+            let (check, findings) = (&run.check, list(&run.new_findings));
+            if run.new_findings_at > 0 {
+                let event =
+                    self.event("finding", format!("({short}) has new findings of the check `{check}`: {findings}"));
+                let at = Some(Timestamp(run.new_findings_at));
+                events.push((format!("{digest} {check} {}", run.new_findings_at), Event { at, ..event }));
+            } else if run.failures >= FAILURES_MIN {
+                let served = if run.has_passed { " after a pass, and is still served" } else { "" };
+                let event = self.event("failed", format!("({short}) has failed the check `{check}`{served}"));
+                events.push((format!("{digest} {check}"), event));
+            }
+        }
+        events
+    }
+
+    fn of_tag(&self, runs: &Runs) -> Vec<(String, Event)> {
+        let Some((tag, entry)) = self.tag.zip(self.entry) else { return Vec::new() };
+        let mut events = Vec::new();
+        if entry.gone_since.is_some() && self.rules.pin(tag).is_none() {
+            let predicate = "has vanished from its upstream; `roadstead tag pin` keeps the cached image".to_owned();
+            events.push((format!("{tag} {}", entry.digest), self.event("vanished", predicate)));
+        }
+        let [new, previous, ..] = &entry.history[..] else { return events };
+        if self.rules.blocking(new.digest).is_some() {
+            return events;
+        }
+        let served = self.rules.choose(tag, &entry.history, &[]).ok().flatten().map(|choice| choice.digest);
+        let (digest, new_digest) =
+            (served.filter(|one| *one != new.digest).unwrap_or(previous.digest), Some(new.digest));
+        let about_new = |kind, predicate| Event { digest, new_digest, ..self.event(kind, predicate) };
+        let (subject, short) = (format!("{tag} {}", new.digest), short_id(&new.digest.to_string()));
+        if let Some(until) = self.rules.cooldown(tag).and_then(|rule| self.rules.end_of_hold(rule, new)) {
+            let predicate = format!("has a new image ({short}), which is held until {}", time_text(until));
+            events.push((subject.clone(), about_new("held", predicate)));
+        }
+        let missing = self.rules.wanted_checks(Some(tag), new.digest);
+        for run in self.failed(runs, new.digest).filter(|run| missing.iter().any(|check| check.as_str() == run.check)) {
+            let predicate = format!("has a new image ({short}), which has failed the check `{}`", run.check);
+            events.push((format!("{} {}", new.digest, run.check), about_new("failed", predicate)));
+        }
+        let moved = about_new(MOVED, format!("has moved to {short}"));
+        events.push((
+            format!("{subject} {}", entry.updated_at.0),
+            Event { digest: previous.digest, at: Some(entry.updated_at), ..moved },
+        ));
+        events
+    }
+}
+
+impl Events {
+    pub(super) fn add(&mut self, used: &Use<'_>, runs: &Runs) {
+        for (subject, event) in [used.of_rules(runs), used.of_digest(runs), used.of_tag(runs)].concat() {
+            let known = self.0.entry(format!("{} {} {subject}", event.kind, event.name)).or_insert(event);
+            known.accounts.insert(used.account.to_owned());
+        }
+    }
+}

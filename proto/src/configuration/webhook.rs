@@ -1,0 +1,23 @@
+//! The receivers of notices about the images that a group uses.
+
+use super::secret::SealedSecret;
+use super::team::TeamPattern;
+pub use crate::pb::meta::v1::{Outbox, Outboxes};
+use crate::time::Timestamp;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Webhook {
+    /// Unique in the group.
+    pub name: String,
+    /// The only part of the address that is not secret.
+    pub host: String,
+    /// The signing secret, a space, and the address.
+    pub sealed: SealedSecret,
+    /// The teams whose images it is told about; empty means all.
+    pub teams: Vec<TeamPattern>,
+    /// Whether it is also told that a tag has moved.
+    pub reports_moves: bool,
+    /// The URL of Roadstead, for the links in notices.
+    pub own_url: String,
+    pub created_at: Timestamp,
+}

@@ -1,0 +1,144 @@
+//! Workers run the real cosign and the real Trivy, and only the images that pass reach a client.
+
+use roadstead_synthetic::content::digest_of;
+use roadstead_testkit::documentation::page;
+use roadstead_testkit::{Process, Roadstead, Sandbox, eventually, repository};
+use serde_json::json;
+
+use crate::support::distribution::{ADDRESS, AS_UPSTREAM, CONFIG, Distribution, manifest};
+use crate::support::{ADMIN_TOKEN_FILE, GATEWAY, PREFIX, start_webhook_receiver};
+
+/// Serves with a rule for the check, and writes the tokens of its worker and of the team `token:shop` to files.
+fn serve(sandbox: &Sandbox, check: &str) -> Roadstead {
+    let roadstead = sandbox.serve(AS_UPSTREAM);
+    sandbox.set("ROADSTEAD_URL", format!("http://{GATEWAY}"));
+    sandbox.set("ROADSTEAD_TOKEN", sandbox.read(ADMIN_TOKEN_FILE));
+    sandbox.run(&format!(
+        "roadstead token create worker --check {check} --output json | jq -r .token >worker.token
+         roadstead token create shop --output json | jq -r .token >shop.token
+         roadstead rule add 'require docker.io/team/** passes {check}'"
+    ));
+    roadstead
+}
+
+fn start_worker(sandbox: &Sandbox, name: &str, arguments: &str) -> Process {
+    sandbox.start(name, &format!("env ROADSTEAD_TOKEN=$(cat worker.token) roadstead check run {arguments}"))
+}
+
+/// A command that prints the repository and the digest that the team gets.
+fn pull(image: &str) -> String {
+    let repository = image.split([':', '@']).next().unwrap();
+    format!(
+        "skopeo inspect --no-tags --tls-verify=false --creds shop:$(cat shop.token) --format '{repository}@{{{{.Digest}}}}' docker://{PREFIX}/{image}"
+    )
+}
+
+async fn only_images_with_the_right_signature_are_served(is_bundle: bool) {
+    let sandbox = Sandbox::new();
+    sandbox.set("COSIGN_PASSWORD", "");
+    sandbox.run(
+        "for key in vendor other; do cosign generate-key-pair --output-key-prefix $key; done
+         cosign trusted-root create >root.json",
+    );
+    let registry = Distribution::start(&sandbox);
+    let sign = |key: &str, image: &str| {
+        sandbox.run(&format!(
+            "cosign sign --yes --key {key}.key --use-signing-config=false --tlog-upload=false \
+             --new-bundle-format={is_bundle} {ADDRESS}/{image}"
+        ))
+    };
+    let publish = async |key: Option<&str>| {
+        registry.push_image("team/app", &["amd64", "arm64"]).await;
+        let image = registry.by_digest("team/app:1").await;
+        if let Some(key) = key {
+            sign(key, &image);
+        }
+        image
+    };
+    let _roadstead = serve(&sandbox, "signed");
+    let cosign =
+        "signed --every 1h -- cosign verify --key vendor.pub --insecure-ignore-tlog --trusted-root root.json {image}";
+    let workers = ["first", "second"].map(|name| start_worker(&sandbox, name, cosign));
+    let signed = publish(Some("vendor")).await;
+    sandbox.until(&pull("team/app:1"));
+
+    let mut refused = String::new();
+    for key in [Some("other"), None] {
+        refused = publish(key).await;
+        sandbox.output("roadstead image warm team/app:1");
+        sandbox.until(&format!("({} 2>&1 || true) | grep 'has failed the check'", pull(&refused)));
+        assert_eq!(sandbox.run(&pull("team/app:1")), signed);
+    }
+    sandbox.until("(roadstead image explain team/app:1 || true) | grep 'no signatures found'");
+
+    // The gateway remembers for a minute that an image has no signature.
+    sign("vendor", &refused);
+    let late = format!("{refused} passed");
+    let log = || workers.iter().map(Process::logged_so_far).collect::<String>();
+    roadstead_testkit::wait_until("the signature is found", std::time::Duration::from_mins(5), async || {
+        log().contains(&late)
+    })
+    .await;
+    sandbox.until(&format!("{} | grep {refused}", pull("team/app:1")));
+    assert_eq!([&signed, &refused].map(|image| log().matches(&format!("{image} passed")).count()), [1, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cosign_verifies_bundles() {
+    only_images_with_the_right_signature_are_served(true).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cosign_verifies_signature_tags() {
+    only_images_with_the_right_signature_are_served(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_digest_of_a_killed_worker_goes_to_the_next() {
+    let sandbox = Sandbox::new();
+    let registry = Distribution::start(&sandbox);
+    registry.push_image("team/app", &["amd64"]).await;
+    let _roadstead = serve(&sandbox, "signed");
+    let killed =
+        start_worker(&sandbox, "killed", "signed -- sh -c 'touch began; while echo; do sleep 1; done' {image}");
+    assert!(sandbox.fails(&pull("team/app:1")).contains("waits for a worker"));
+    sandbox.until("test -e began");
+    killed.kill();
+    let next = start_worker(&sandbox, "next", "signed -- true {image}");
+    next.logged(&format!("{} passed", registry.by_digest("team/app:1").await));
+    sandbox.until(&pull("team/app:1"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_later_finding_of_trivy_blocks_nothing_gives_one_notice_and_names_the_team() {
+    let sandbox = Sandbox::new();
+    let registry = Distribution::start(&sandbox);
+    sandbox.write("alpine/etc/alpine-release", "3.20.0\n");
+    sandbox.write("alpine/lib/apk/db/installed", "P:demo\nV:1.0-r0\no:demo\n\n");
+    sandbox.run("tar -C alpine -cf layer.tar etc lib");
+    let layer = std::fs::read(sandbox.path("layer.tar")).unwrap();
+    let config = json!({ "os": "linux", "architecture": "amd64", "rootfs": { "type": "layers", "diff_ids": [digest_of(&layer)] } });
+    let config = registry.push_blob("team/app", CONFIG, config.to_string()).await;
+    let layer = registry.push_blob("team/app", "application/vnd.oci.image.layer.v1.tar", layer).await;
+    registry.push_manifest("team/app", Some("1"), &manifest(&config, &[layer])).await;
+    let database = format!("python3 {} trivy", repository("tests/e2e/trivy_database.py").display());
+    sandbox.set("TRIVY_CACHE_DIR", "trivy");
+    sandbox.run(&database);
+
+    let _roadstead = serve(&sandbox, "scanned");
+    let (address, messages) = start_webhook_receiver().await;
+    sandbox.run(&format!("roadstead webhook add chat <<<{address}"));
+    let documented = page("guides/checks").block_after("<!-- not run: in a test of its own -->").commands().remove(0);
+    let arguments = documented.split_once("check run ").unwrap().1.replace("--findings", "--every 5s --findings");
+    let _worker = start_worker(&sandbox, "worker", &arguments);
+    sandbox.until(&pull("team/app:1"));
+
+    sandbox.run(&format!("{database} CVE-2027-1234"));
+    sandbox.until("roadstead image who CVE-2027-1234 | grep token:shop");
+    eventually("a message arrives", async || !messages.lock().unwrap().is_empty()).await;
+    sandbox.run(&pull("team/app:1"));
+    sandbox.until("roadstead webhook list --output json | jq -e '.[0].pending == 0'");
+    let messages = messages.lock().unwrap();
+    assert_eq!((messages.len(), messages[0]["notices"].as_array().unwrap().len()), (1, 1), "{messages:?}");
+    assert!(messages[0]["text"].to_string().contains("CVE-2027-1234. Used by token:shop."), "{messages:?}");
+}
