@@ -313,8 +313,9 @@ impl PinsAndCooldowns {
             return Ok(None);
         };
         let cached_at = resolved.manifest.created_at;
-        let young_for = rules.may_hold(cached_at).then(|| rules.now().since(cached_at));
-        let read = |consistency| self.history.read_tags(candidates, manifest, young_for, consistency);
+        let is_young = rules.may_hold(cached_at);
+        let age = (is_young || rules.has_checks()).then(|| rules.now().since(cached_at));
+        let read = |consistency| self.history.read_tags(candidates, manifest, age, consistency);
         let mut tags = match self.history.tags(candidates, manifest) {
             Some(tags) => tags,
             None => read(Consistency::Local).await.unwrap_or_else(|| self.history.last_tags(candidates, manifest)),
@@ -335,7 +336,7 @@ impl PinsAndCooldowns {
             }
         };
         // Otherwise each pull of an old manifest would wait for metadata that is unavailable.
-        if young_for.is_none() && self.history.tags(candidates, manifest).is_none() {
+        if !is_young && self.history.tags(candidates, manifest).is_none() {
             self.history.remember(candidates, manifest, tags);
         }
         Ok(notice)

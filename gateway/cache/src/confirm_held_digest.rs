@@ -89,6 +89,12 @@ impl Confirmations {
         let command = match answer {
             Ok(UpstreamAnswer::Here(_)) => {
                 let Some(tag) = tag else { return true };
+                // Some publishers delete only the tag of a bad image.
+                let by_tag = Reference::Tag(tag.clone());
+                let of_tag = manifest_requests::head(&self.client, view, repository, &by_tag, &deadline).await;
+                if !matches!(of_tag, Ok(UpstreamAnswer::Here(_))) {
+                    return false;
+                }
                 self.metadata.tag(view, repository, tag).confirm(digest, self.clock.now());
                 Command::ConfirmDigest { tag: permit.entry(view.upstream.id, Reference::Tag(tag.clone())), digest }
             }

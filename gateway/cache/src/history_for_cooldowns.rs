@@ -110,7 +110,7 @@ impl CooldownHistory {
     }
 
     /// The tags that have pointed to a manifest at its host. `None` if the metadata is unavailable. `age` is that of a
-    /// manifest which a cooldown may still hold.
+    /// manifest which a cooldown may still hold, or which may lack a check.
     pub async fn read_tags(
         &self,
         candidates: &Candidates,
@@ -123,9 +123,11 @@ impl CooldownHistory {
         let upstreams = host.upstreams.iter().map(|view| view.upstream.id).collect();
         let DigestTags { mut tags, served_at } = self.query(upstreams, manifest, digest, consistency).await?;
         // The first digest of a tag is not the first one of its name if another upstream has served the name before.
-        // Then only the history at that upstream can vouch for it.
+        // Then only the history at that upstream can vouch for it. A replacement takes no name over.
+        let is_replacement =
+            candidates.at(manifest.upstream, &manifest.repository).is_some_and(|one| one.replaced.is_some());
         let mut previous = None;
-        for one in tags.iter_mut().filter(|one| one.is_first) {
+        for one in tags.iter_mut().filter(|one| one.is_first && !is_replacement) {
             let Some(tag) = &one.tag else { continue };
             let entry = EntryRef { reference: Reference::Tag(tag.clone()), ..manifest.clone() };
             if let Some(before) = self.by_route(candidates, tag, &entry).await {

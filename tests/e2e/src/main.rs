@@ -4,7 +4,6 @@
 
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
-mod checks;
 mod clients;
 mod cluster;
 mod disks;

@@ -76,8 +76,6 @@ async fn a_tag_keeps_the_image_that_has_passed_until_a_late_signature_is_found()
     let office = with_one_upstream().await;
     let worker = with_a_passed_image(&office).await;
     fail_a_new_image(&office, &worker).await;
-    office.evict_all().await;
-    assert!(office.is_stored(&image(1)).await);
     assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
     let refused = office.by_digest(image(2).digest()).await;
     assert!(refused.message().contains("has failed the check `signed` (no signatures found)"), "{refused:?}");
@@ -89,6 +87,14 @@ async fn a_tag_keeps_the_image_that_has_passed_until_a_late_signature_is_found()
     office.wait(Duration::from_mins(1)).await;
     worker.finish(&image(2), true, &[]).await;
     eventually("the tag moves on", async || office.pull_as(SHOP, "app:1").await.digest() == image(2).digest()).await;
+}
+
+#[tokio::test]
+async fn the_image_that_is_served_in_place_of_a_failed_one_is_not_evicted() {
+    let office = with_one_upstream().await;
+    fail_a_new_image(&office, &with_a_passed_image(&office).await).await;
+    office.evict_all().await;
+    assert!(office.is_stored(&image(1)).await);
 }
 
 #[tokio::test]
@@ -166,4 +172,19 @@ async fn the_trial_of_a_rule_says_that_an_image_in_use_would_be_refused() {
     let trial = format!("{RULES}/trial?rule=require corp.example/app passes signed");
     let doubts = async || office.reader().get(&trial).await.body["doubts"].to_string();
     eventually("the pull is counted", async || doubts().await.contains("missing for 1 image in use")).await;
+}
+
+#[tokio::test]
+async fn a_platform_of_a_passed_index_is_not_checked_on_its_own() {
+    let office = with_one_upstream().await;
+    let worker = with_a_passed_image(&office).await;
+    let platform = format!("app/manifests/{}", image(1).images()[1].digest());
+    assert_eq!(office.request_as(DATA, &platform).await.status, 200);
+    let pullers = async || office.maintainer().get("/api/v1/pullers").await.body.to_string();
+    eventually("the pull is counted", async || pullers().await.contains(DATA)).await;
+    // The round that queues the second check has also seen the platform.
+    office.add_rule("require corp.example/** passes scanned from 1970-02-01").await;
+    let scanner = Worker::of(&office, "scanned").await;
+    eventually("a round has ended", async || !scanner.claim().await.is_null()).await;
+    assert_eq!(worker.claim().await, Value::Null);
 }

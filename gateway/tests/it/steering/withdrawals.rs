@@ -41,6 +41,18 @@ async fn a_deletion_just_before_the_end_of_the_cooldown_is_noticed_and_a_release
 }
 
 #[tokio::test]
+async fn a_held_image_is_not_served_if_only_its_tag_was_deleted() {
+    let office = with_held_image().await;
+    office.wait_days(2).await;
+    office.wait(super::DAY * 9 / 10).await;
+    office.pull_as(SHOP, "app:1").await;
+    office.world.upstream().remove("app", "1");
+    office.wait(super::DAY / 5).await;
+    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    assert_eq!(office.by_digest(image(2).digest()).await.status, 403);
+}
+
+#[tokio::test]
 async fn an_outage_keeps_the_older_image_but_does_not_take_back_a_confirmed_one() {
     let mut office = with_held_image().await;
     office.world.upstream().set_faults([Fault::status(503, "UNAVAILABLE")]);

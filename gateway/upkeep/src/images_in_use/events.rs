@@ -108,7 +108,8 @@ impl Use<'_> {
                     self.event("finding", format!("({short}) has new findings of the check `{check}`: {findings}"));
                 let at = Some(Timestamp(run.new_findings_at));
                 events.push((format!("{digest} {check} {}", run.new_findings_at), Event { at, ..event }));
-            } else if run.failures >= FAILURES_MIN {
+            } else if run.failures >= FAILURES_MIN && !(run.has_passed && run.findings.is_some()) {
+                // A scan that fails without a new finding says more about the scanner than about the image.
                 let served = if run.has_passed { " after a pass, and is still served" } else { "" };
                 let event = self.event("failed", format!("({short}) has failed the check `{check}`{served}"));
                 events.push((format!("{digest} {check}"), event));
@@ -142,7 +143,7 @@ impl Use<'_> {
             let predicate = format!("has a new image ({short}), which has failed the check `{}`", run.check);
             events.push((format!("{} {}", new.digest, run.check), about_new("failed", predicate)));
         }
-        let moved = about_new(MOVED, format!("has moved to {short}"));
+        let moved = about_new(MOVED, format!("has moved at its upstream to {short}"));
         events.push((
             format!("{subject} {}", entry.updated_at.0),
             Event { digest: previous.digest, at: Some(entry.updated_at), ..moved },

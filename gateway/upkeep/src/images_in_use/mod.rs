@@ -18,8 +18,10 @@ use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::cache::entry::TagEntry;
 use roadstead_proto::configuration::registry::{Group, UpstreamId};
+use roadstead_proto::configuration::rule::{CheckName, ImageRules};
+use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{RepositoryName, Tag};
-use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::query::{Consistency, DigestTagsQuery};
 use roadstead_proto::metadata::{MetaError, MetaStore};
 use roadstead_proto::records::checks::{CHECKS_KEPT, CheckRun, ChecksQuery, IN_USE};
 use roadstead_proto::records::statistics::PullersQuery;
@@ -129,7 +131,7 @@ impl ImagesInUse {
                 let checks = match tag.as_ref().zip(entry) {
                     _ if !is_recent => Vec::new(),
                     Some((tag, entry)) => rules.to_check(tag, &entry.history),
-                    None => rules.wanted_checks(None, digest).into_iter().map(|check| (digest, check)).collect(),
+                    None => self.lacking(&rules, upstream, &repository, digest).await?,
                 };
                 for check in checks {
                     let run = CheckRun::wanted(&registry.registry, &view.host, &repository, tag.as_ref(), check);
@@ -152,5 +154,23 @@ impl ImagesInUse {
             }
         }
         Ok((runs, events))
+    }
+
+    /// The checks that a digest without a tag lacks. Those of its index count for a platform.
+    async fn lacking<'a>(
+        &self,
+        rules: &'a ImageRules,
+        upstream: UpstreamId,
+        repository: &RepositoryName,
+        digest: Digest,
+    ) -> Result<Vec<(Digest, &'a CheckName)>, MetaError> {
+        let mut wanted = rules.wanted_checks(None, digest);
+        if !wanted.is_empty() {
+            let query =
+                DigestTagsQuery { upstreams: vec![upstream], repository: repository.clone(), digest: Some(digest) };
+            let parents = self.meta.digest_tags(&query, Consistency::Local).await?.tags;
+            wanted.retain(|check| !parents.iter().any(|one| rules.has_passed(one.seen.digest, check)));
+        }
+        Ok(wanted.into_iter().map(|check| (digest, check)).collect())
     }
 }

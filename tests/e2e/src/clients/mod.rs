@@ -1,5 +1,6 @@
 //! Real clients pull real images and artifacts from a real registry through `roadstead serve`.
 
+mod checks;
 mod content;
 mod doctor;
 mod documented;

@@ -124,7 +124,7 @@ async fn an_image_without_a_signature_is_refused() {
     let installation = Installation::start().await;
     installation.sandbox.run("COSIGN_PASSWORD= cosign generate-key-pair --output-key-prefix vendor");
     let printed = installation.follow("guides/checks");
-    assert!(printed.contains("v3.0.0") && pulled(&printed).is_empty(), "{printed}");
+    assert!(printed.contains("prometheus:v3.0.0") && pulled(&printed).is_empty(), "{printed}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

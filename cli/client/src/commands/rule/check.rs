@@ -4,9 +4,9 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use roadstead_api::{CheckClaim, CheckReport, CheckResult, CheckTask, GroupName, v1};
-use roadstead_cli_common::api::Api;
+use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::DurationText;
 use roadstead_proto::configuration::rule::CheckName;
@@ -120,11 +120,10 @@ impl Worker {
                         progress(format_args!("{error}; this is tried again"));
                     }
                 }
-                Err(error) => {
-                    let advice =
-                        format!("a worker needs a token of `roadstead token create NAME --check {}`", self.name);
-                    return Err(error).context(advice);
+                Err(ApiError::Forbidden { .. }) => {
+                    bail!("a worker needs a token of `roadstead token create NAME --check {}`", self.name)
                 }
+                Err(error) => return Err(error.into()),
             }
             sleep(POLL_EVERY).await;
         }
