@@ -10,7 +10,7 @@ use roadstead_testkit::cluster::{start_gateway, start_node};
 use roadstead_testkit::{Process, Roadstead, Sandbox};
 
 use super::tools::HOSTS_TOML;
-use crate::support::engines::{start_containerd, start_docker};
+use crate::support::engines::{remove_images, start_containerd, start_docker};
 
 const ENGINES: [&str; 3] = ["docker", "containerd", "podman"];
 const FREE_PORTS: &str = "--listen 127.0.0.1:0 --admin-listen 127.0.0.1:0";
@@ -133,8 +133,9 @@ async fn a_recall_stops_the_poison_at_all_gateways_and_names_who_got_it() {
     );
     fleet.all_get(":latest", Some(&good));
     fleet.all_get(":1.1", None);
-    // Docker answers a pull by digest from its own copy.
-    fleet.sandbox.run("docker image ls --quiet | sort -u | xargs docker image rm --force");
+    // Docker answers a pull by digest from its own copy of the manifest, which it collects a moment after the image.
+    fleet.sandbox.run(remove_images("docker"));
+    fleet.sandbox.until(&format!("test -z \"$(find /var/lib/docker -name {})\"", &poison["sha256:".len()..]));
     fleet.all_get(&format!("@{poison}"), None);
 
     fleet.upstream.set_faults([]);
