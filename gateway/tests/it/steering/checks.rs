@@ -82,11 +82,27 @@ async fn a_tag_keeps_the_image_that_has_passed_until_a_late_signature_is_found()
     let explained = office.explained("app:1").await;
     assert_eq!(explained["digest"], image(1).digest());
     assert!(explained["checks"].to_string().contains("a first line"), "{explained}");
+    assert!(!explained["who_may_pull"].to_string().contains("signed"), "a worker may not: {explained}");
 
     assert_eq!(worker.claim().await, Value::Null);
     office.wait(Duration::from_mins(1)).await;
     worker.finish(&image(2), true, &[]).await;
     eventually("the tag moves on", async || office.pull_as(SHOP, "app:1").await.digest() == image(2).digest()).await;
+}
+
+#[tokio::test]
+async fn a_refused_pull_shortens_the_pause_after_many_failures() {
+    let office = with_one_upstream().await;
+    let worker = with_a_passed_image(&office).await;
+    fail_a_new_image(&office, &worker).await;
+    for failures in 0..7 {
+        office.wait(Duration::from_secs(15 << failures)).await;
+        worker.finish(&image(2), false, &[]).await;
+    }
+    office.wait(Duration::from_mins(5)).await;
+    assert_eq!(worker.claim().await, Value::Null);
+    assert_eq!(office.by_digest(image(2).digest()).await.status, 403);
+    assert_eq!(worker.claim().await["digest"], image(2).digest());
 }
 
 #[tokio::test]

@@ -28,6 +28,8 @@ use crate::{ApplyError, Context};
 const RUNS_MAX: u64 = 20_000;
 /// The pause after a first failure. It doubles with each further one, up to the interval of a digest that has passed.
 const FIRST_RETRY: Duration = Duration::from_secs(15);
+/// The longest pause after a failure while pulls are refused for it, so that the repair of a worker soon has an effect.
+const URGENT_RETRY: Duration = Duration::from_mins(5);
 /// The most runs that one claim postpones because they are no longer needed.
 const POSTPONED_MAX: usize = 200;
 const NEW_FINDINGS_MAX: usize = 50;
@@ -98,6 +100,8 @@ pub(crate) fn queue(context: &mut Context<'_>, wanted: &[CheckRun]) -> Result<Ou
             (run.registry, run.wanted_at, run.is_urgent) = (registry, now, run.is_urgent || is_urgent);
             if run.checked_at == 0 && !run.is_claimed {
                 run.due_at = run.due_at.min(now);
+            } else if is_urgent && !run.has_passed && !run.is_claimed {
+                run.due_at = run.due_at.min(Timestamp(run.checked_at).after(URGENT_RETRY).0);
             }
         })?;
     }

@@ -289,8 +289,8 @@ impl ImageRules {
     }
 
     /// The digests that must not be evicted from the cache. These are pinned digests, new digests still delayed by a
-    /// `cooldown` rule, and the older digests served in place of held, blocked or unchecked ones.
-    /// Rules with a future start date count too.
+    /// `cooldown` rule, the newest digest of a tag while it waits for a check, and the older digests served in place
+    /// of held, blocked or unchecked ones. Rules with a future start date count too.
     pub fn kept_digests(&self, tags: &[(Tag, TagHistory)]) -> Vec<Digest> {
         let is_lasting = |one: &&GroupRule| one.rule.effect == Effect::Cooldown && !one.rule.has_ended(self.now());
         let mut kept: Vec<Digest> = self.pins().filter_map(|one| one.rule.digest).collect();
@@ -308,7 +308,7 @@ impl ImageRules {
             let served = held + history[held..].iter().take_while(is_refused).count();
             if served > 0 && history.len() > 1 {
                 let newer = history[..served].iter().enumerate();
-                let newer = newer.filter(|(at, seen)| *at < held || !self.may_lack_check(seen.digest));
+                let newer = newer.filter(|(at, seen)| *at < held.max(1) || !self.may_lack_check(seen.digest));
                 kept.extend(newer.map(|(_, seen)| seen).chain(history.get(served)).map(|seen| seen.digest));
             }
         }

@@ -211,10 +211,10 @@ fn a_withdrawal_holds_only_under_its_name() {
 }
 
 #[test]
-fn a_check_keeps_only_the_image_that_is_served_in_place_of_failed_ones() {
+fn a_check_keeps_only_the_newest_image_and_the_one_that_is_served_in_its_place() {
     let history: TagHistory = [0, 1, 2, 3].map(seen).into_iter().collect();
     let kept = rules_of(&[SIGNED, "passed 2", "passed 3"], "a.io/b").kept_digests(&[(tag("1"), history)]);
-    assert_eq!(kept, [seen(2).digest]);
+    assert_eq!(kept, [seen(0).digest, seen(2).digest]);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::call::Call;
 pub(super) fn who_may_pull(call: &Call, configuration: &Configuration, group: GroupId) -> Vec<PermittedPuller> {
     let now = call.now();
     let sees = |of: GroupId, role: Role| of == group || (role == Role::Admin && call.caller.can_see(of));
-    let tokens = configuration.tokens.iter().filter(|token| sees(token.group, token.role));
+    let tokens = configuration.tokens.iter().filter(|token| token.check.is_none() && sees(token.group, token.role));
     let tokens = tokens.filter(|token| token.expires_at.is_none_or(|end| now < end));
     let puller = |kind: &str, name, role: Role| PermittedPuller { kind: kind.to_owned(), name, role: role.into() };
     let tokens = tokens.map(|token| puller("token", token.name.clone(), token.role));
