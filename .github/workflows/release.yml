@@ -29,18 +29,11 @@ jobs:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
-      - run: cargo build --locked --profile dist -p roadstead -p roadstead-loadtest
+      - run: deploy/release release compile files
       - name: The tag is the version
         run: test "$(target/dist/roadstead --version)" = "roadstead ${GITHUB_REF_NAME#v}"
-      - name: Package
-        run: |
-          name=roadstead_${GITHUB_REF_NAME#v}_$ARCHITECTURE
-          deploy/debian/build target/dist/roadstead release
-          deploy/rootfs.sh target/dist/roadstead rootfs
-          cp rootfs/usr/share/doc/roadstead/sbom.cdx.json "release/$name.sbom.cdx.json"
-          tar -czf "release/$name.tar.gz" LICENSE -C target/dist roadstead roadstead-loadtest
-          # Artifacts do not keep the modes of files.
-          tar -cf "rootfs-$ARCHITECTURE.tar" -C rootfs .
+      # Artifacts do not keep the modes of files.
+      - run: tar -cf "rootfs-$ARCHITECTURE.tar" "target/dist/rootfs-$ARCHITECTURE"
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: ${{ matrix.architecture }}
@@ -72,10 +65,9 @@ jobs:
           image=ghcr.io/${GITHUB_REPOSITORY,,} version=${GITHUB_REF_NAME#v}
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           for architecture in amd64 arm64; do
-            mkdir "rootfs-$architecture"
-            tar -xf "built/rootfs-$architecture.tar" -C "rootfs-$architecture"
-            docker buildx build --push --platform "linux/$architecture" --provenance=false --file deploy/Dockerfile \
-              --build-arg FILES=prebuilt --tag "$image:$version-$architecture" "rootfs-$architecture"
+            tar -xf "built/rootfs-$architecture.tar"
+            ARCHITECTURE=$architecture IMAGE=$image deploy/release built/release image
+            docker push "$image:$version-$architecture"
           done
           docker buildx imagetools create --tag "$image:$version" "$image:$version-amd64" "$image:$version-arm64"
           digest=$(docker buildx imagetools inspect "$image:$version" --format '{{.Manifest.Digest}}')
@@ -91,13 +83,9 @@ jobs:
           IMAGE: ${{ steps.image.outputs.name }}
         run: |
           version=${GITHUB_REF_NAME#v}
-          sed -i "s|^  repository: .*|  repository: $IMAGE|" deploy/helm/values.yaml
-          helm package deploy/helm --version "$version" --app-version "$version" --destination built/release
+          deploy/release built/release chart sums
           helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           helm push "built/release/roadstead-$version.tgz" "oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
-      - name: Checksums
-        working-directory: built/release
-        run: sha256sum -- * >../SHA256SUMS && mv ../SHA256SUMS .
       - name: Sign the files
         uses: actions/attest-build-provenance@977bb373ede98d70efdf65b84cb5f73e068dcc2a # v3.0.0
         with:

@@ -11,10 +11,13 @@ pub(crate) const GROUPS: [(&str, &[&str]); 6] = [
     ("Set up clients", &["login", "logout", "client-config"]),
     (
         "Configure",
-        &["registry", "upstream", "rule", "check", "tag", "group", "team", "webhook", "token", "apply", "export"],
+        &[
+            "registry", "upstream", "rule", "check", "tag", "group", "team", "webhook", "token", "sign-in", "apply",
+            "export",
+        ],
     ),
     ("Reports", &["usage", "adoption", "audit"]),
-    ("Operate", &["cache", "key", "gateway", "node", "cluster", "tls"]),
+    ("Operate", &["backup", "cache", "key", "gateway", "node", "cluster", "tls"]),
     ("Integrate", &["terraform-provider", "kubernetes", "healthcheck", "completion"]),
 ];
 

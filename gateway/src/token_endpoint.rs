@@ -185,7 +185,9 @@ impl TokenEndpoint {
                     // so it still fails.
                     Err(error) if self.are_open(&snapshot, &request.scopes, anonymous_pull) => {
                         // The wrong password is still audited. Otherwise an attacker could guess passwords unnoticed.
-                        if matches!(error, AuthError::Malformed | AuthError::Unknown) {
+                        // An access token of Docker Hub is no guess: Docker sends it to its mirror with every pull.
+                        let is_of_hub = password.as_ref().is_ok_and(|password| password.expose().starts_with("dckr_"));
+                        if matches!(error, AuthError::Malformed | AuthError::Unknown) && !is_of_hub {
                             self.refused_sign_ins.add(client, id).await;
                         }
                         Principal::Anonymous

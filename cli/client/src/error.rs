@@ -48,10 +48,6 @@ pub(crate) enum ClientError {
     Interrupted(&'static str, String),
     #[error("{0} is no image: write it as for docker pull, such as library/alpine:3.20")]
     NoImage(String),
-    #[error(
-        "nothing was added, because {0}. Confirm that with --yes, or limit the upstream first (--host-only, --owns)"
-    )]
-    ChangesPulls(String),
 }
 
 /// [`USAGE`] if the command line, a file or the environment is invalid, and otherwise [`FAILURE`].

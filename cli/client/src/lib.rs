@@ -4,6 +4,7 @@
 //! input. Results go to standard output, progress to standard error.
 
 mod commands;
+mod consent;
 mod error;
 mod find;
 mod names;
@@ -16,9 +17,11 @@ mod upstream_failure;
 use std::cell::Cell;
 use std::ffi::OsString;
 
+use commands::cache::backup;
 use commands::group::{team, webhook};
 pub use commands::login::credential_helper;
 use commands::rule::check;
+use commands::token::sign_in;
 use commands::{
     adoption, apply, audit, cache, client_config, doctor, export, group, image, key, login, registry, rule, status,
     tag, token, upstream, usage, why,
@@ -76,9 +79,14 @@ pub enum Command {
     Adoption(Flat<adoption::Flags>),
     /// Create, list and revoke tokens, and replace the admin token
     Token(Of<token::Command>),
+    /// Let CI jobs, pods and people sign in with their own identity
+    SignIn(Of<sign_in::Command>),
+    /// Write a backup of the metadata now
+    #[command(long_about = backup::LONG_ABOUT)]
+    Backup(Flat<NoFlags>),
     /// Manage the keys that encrypt secrets, and those that sign tokens
     Key(Of<key::Command>),
-    /// Show the entries of the cache and their space, verify them, and collect garbage
+    /// Show the entries of the cache and their space, verify them, and clean up
     Cache(Of<cache::Command>),
     /// Find out why a pull failed or was slow, from what the client printed
     #[command(long_about = why::LONG_ABOUT)]
@@ -143,6 +151,8 @@ impl Command {
             | Self::Tag(Of { access, .. })
             | Self::Adoption(Flat { access, .. })
             | Self::Token(Of { access, .. })
+            | Self::SignIn(Of { access, .. })
+            | Self::Backup(Flat { access, .. })
             | Self::Key(Of { access, .. })
             | Self::Cache(Of { access, .. })
             | Self::Why(Flat { access, .. })
@@ -189,6 +199,8 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
         Command::Tag(Of { command, .. }) => say(tag::run(&api()?, command).await?),
         Command::Adoption(Flat { flags, .. }) => say(adoption::run(&api()?, flags).await?),
         Command::Token(Of { command, .. }) => say(token::run(&api()?, command).await?),
+        Command::SignIn(Of { command, .. }) => say(sign_in::run(&api()?, command).await?),
+        Command::Backup(_) => say(backup::run(&api()?).await?),
         Command::Key(Of { command, .. }) => say(key::run(&api()?, command).await?),
         Command::Cache(Of { command, .. }) => cache::run(&api()?, command, say).await?,
         Command::Why(Flat { flags, .. }) => why::run(&api()?, flags, say).await?,

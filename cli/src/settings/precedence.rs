@@ -4,6 +4,7 @@
 //! Each server command has one options struct for all these sources. clap derives the flags and variables from its
 //! fields, and serde derives the keys of the file and the defaults.
 
+use roadstead_cli_common::text_forms::toml_error;
 use std::ffi::OsStr;
 use std::fmt;
 use std::marker::PhantomData;
@@ -148,10 +149,7 @@ fn read<T: DeserializeOwned>(path: &Path) -> Result<T, FileError> {
 
 /// Parses the text of a TOML configuration file. An error consists of the line number and the parser's message.
 fn parse<T: DeserializeOwned>(text: &str) -> Result<T, (usize, String)> {
-    toml::from_str(text).map_err(|error| {
-        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        (before.matches('\n').count() + 1, error.message().trim().replace('\n', "; "))
-    })
+    toml::from_str(text).map_err(|error| toml_error(text, &error))
 }
 
 #[cfg(test)]

@@ -2,13 +2,11 @@
 //! the settings differ from what is stored.
 
 use roadstead_base::secrets::encryption::{Keyring, SealError};
-use roadstead_cli_common::text_forms::DurationText;
 use roadstead_proto::cache::object::DEFAULT_GROUP;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::Registry;
 use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
 use roadstead_proto::metadata::command::Bootstrap;
-use roadstead_proto::text::abbreviated;
 
 use crate::settings::Settings;
 use crate::settings::upstreams::InitialUpstream;
@@ -37,57 +35,48 @@ pub(crate) fn first_registry(configuration: &Configuration) -> Option<(&Registry
     Some((registry, links.iter().filter_map(|link| configuration.upstream(link.upstream)).collect()))
 }
 
-/// Returns a warning if a configured upstream is missing from the stored configuration, or differs there. Additional
-/// stored upstreams cause no warning, because they may have been added through the API.
+/// Returns a warning if a configured upstream is not stored, or has a setting that is not in effect. What was only added
+/// at run time causes no warning: further upstreams, and settings that the configuration leaves at their defaults.
 pub(crate) fn difference(configured: &[InitialUpstream], stored: &[&Upstream], keyring: &Keyring) -> Option<String> {
-    let is_stored =
-        |upstream: &&InitialUpstream| stored.iter().any(|stored| is_equal(upstream, &stored.settings, keyring));
-    let differing: Vec<_> = configured.iter().filter(|upstream| !is_stored(upstream)).collect();
-    if differing.is_empty() {
-        return None;
-    }
-    let list: Vec<String> = stored.iter().map(|upstream| described(&upstream.settings)).collect();
-    let names: Vec<_> = differing.iter().map(|upstream| upstream.settings.name.as_str()).collect();
-    let unlisted: String =
-        differing.iter().filter_map(|upstream| unlisted_difference(upstream, stored, keyring)).collect();
-    Some(format!(
-        "the configured upstreams {} differ from the stored ones and are ignored: --upstream, --cache-validity and [[upstream]] \
-         apply on the first start only. Stored: {}.{unlisted} To change them, use `roadstead upstream` or `roadstead apply`",
-        names.join(", "),
-        if list.is_empty() { "none".to_owned() } else { list.join("; ") }
-    ))
-}
-
-/// Returns an extra sentence for the warning that a configured upstream differs from the stored one. The warning shows
-/// only the name, URL, TTL and user name of each. If those are all equal, the user cannot see the difference, so this
-/// sentence says whether it is in the password or in other settings.
-fn unlisted_difference(upstream: &InitialUpstream, stored: &[&Upstream], keyring: &Keyring) -> Option<String> {
-    let configured = sealed(upstream, keyring).ok()?;
-    let alike = stored.iter().find(|stored| described(&stored.settings) == described(&configured))?;
-    let part = if configured.is_same_account(&alike.settings) {
-        "its rules or further settings, see `roadstead export`"
-    } else {
-        "its password"
+    let describe = |upstream: &InitialUpstream| {
+        let name = &upstream.settings.name;
+        let Some(stored) = stored.iter().find(|stored| stored.settings.name == *name) else {
+            return Some(format!("{name} is not stored"));
+        };
+        let keys = ignored_keys(upstream, stored, keyring);
+        keys.first().map(|_| format!("{name} is stored with another {}", keys.join(", ")))
     };
-    Some(format!(" {} differs in {part}.", configured.name))
+    let differences: Vec<_> = configured.iter().filter_map(describe).collect();
+    differences.first().map(|_| {
+        format!(
+            "the configured upstreams differ from the stored ones and are ignored: {}. --upstream, --cache-validity and \
+             [[upstream]] apply on the first start only. `roadstead export` shows the stored ones, and `roadstead upstream` or \
+             `roadstead apply` changes them",
+            differences.join("; ")
+        )
+    })
 }
 
-fn is_equal(upstream: &InitialUpstream, stored: &UpstreamSettings, keyring: &Keyring) -> bool {
-    // To compare the configured password with the stored one, it is encrypted first. If that fails, the upstream counts
-    // as changed.
-    let is_same_account = sealed(upstream, keyring).is_ok_and(|sealed| sealed.is_same_account(stored));
-    is_same_account
-        && upstream.settings
-            == UpstreamSettings { credentials: None, approved: upstream.settings.approved, ..stored.clone() }
-}
-
-fn described(settings: &UpstreamSettings) -> String {
-    let validity = settings.validity;
-    let validity =
-        if validity.is_zero() { "valid for ever".to_owned() } else { format!("valid for {}", DurationText(validity)) };
-    let account =
-        settings.credentials.as_ref().map(|credentials| format!(", as {}", abbreviated(&credentials.username)));
-    format!("{}={} ({validity}{})", settings.name, settings.url, account.unwrap_or_default())
+/// The names of the settings that are configured with another value than the default and the stored one.
+fn ignored_keys(upstream: &InitialUpstream, stored: &Upstream, keyring: &Keyring) -> Vec<&'static str> {
+    let (configured, stored) = (&upstream.settings, &stored.settings);
+    let default = UpstreamSettings::new(&*configured.name, configured.url.clone());
+    let mut keys = Vec::from_iter((configured.url != stored.url).then_some("url"));
+    // To compare the configured password with the stored one, it is encrypted first.
+    if upstream.credentials.is_some() && !sealed(upstream, keyring).is_ok_and(|sealed| sealed.is_same_account(stored)) {
+        keys.push("username or password");
+    }
+    macro_rules! compare {
+        ($($field:ident $key:literal),*) => {
+            $(keys.extend((configured.$field != default.$field && configured.$field != stored.$field).then_some($key));)*
+        };
+    }
+    compare!(
+        description "description", auth "auth", token_host "token_host", validity "cache_validity",
+        stale_if_error "stale_if_error", on_not_found "on_not_found", on_error "on_error", rules "rules", owns "owns",
+        ca "ca", stands_for "stands_for", host_only "host_only", hardened "hardened", counterparts "counterparts"
+    );
+    keys
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_base::secrets::encryption::Purpose;
+use roadstead_cli_common::text_forms::DurationText;
 use roadstead_proto::clock::SystemClock;
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::configuration::secret::Secret;
@@ -56,30 +57,28 @@ async fn the_same_upstreams_are_no_difference() {
     let (_, upstreams) = first_registry(&configuration).unwrap();
     assert_eq!(difference(&settings.upstreams, &upstreams, &keyring), None);
     assert_eq!(difference(&settings.upstreams[..2], &upstreams, &keyring), None, "the third one was added later");
+    assert_eq!(difference(&self::settings().upstreams, &upstreams, &keyring), None, "the account was added later");
 }
 
 #[tokio::test]
-async fn every_difference_is_reported_with_what_is_stored() {
+async fn a_setting_that_is_not_in_effect_is_named() {
+    type Change = fn(&mut Vec<InitialUpstream>);
     let keyring = Keyring::generate().unwrap();
     let settings = with_password(settings());
     let configuration = stored(&settings, &keyring).await;
     let (_, upstreams) = first_registry(&configuration).unwrap();
-    let changes: [fn(&mut Vec<InitialUpstream>); 5] = [
-        |upstreams| upstreams[0].settings.name.push('x'),
-        |upstreams| upstreams[0].settings.url = "https://other.example".parse().unwrap(),
-        |upstreams| upstreams[0].settings.validity = Duration::from_secs(1),
-        |upstreams| upstreams[0].settings.on_error = OnError::Next,
-        |upstreams| upstreams[1].credentials.as_mut().unwrap().password = Secret::new("other"),
+    let changes: [(Change, &str); 5] = [
+        (|upstreams| upstreams[0].settings.name.push('x'), "docker-hubx is not stored"),
+        (|upstreams| upstreams[0].settings.url = "https://other.example".parse().unwrap(), "another url"),
+        (|upstreams| upstreams[0].settings.validity = Duration::from_secs(1), "another cache_validity"),
+        (|upstreams| upstreams[0].settings.on_error = OnError::Next, "another on_error"),
+        (|upstreams| upstreams[1].credentials.as_mut().unwrap().password = Secret::new("other"), "or password"),
     ];
-    for (number, change) in changes.into_iter().enumerate() {
+    for (change, expected) in changes {
         let mut configured = settings.upstreams.clone();
         change(&mut configured);
-        let warning =
-            difference(&configured, &upstreams, &keyring).unwrap_or_else(|| panic!("change {number} went unnoticed"));
-        assert!(warning.contains("docker-hub=https://registry-1.docker.io (valid for 24h)"), "{warning}");
-        assert!(warning.contains("mcr=https://mcr.microsoft.com (valid for 24h, as me)"), "{warning}");
-        assert!(!warning.contains("hunter2"), "{warning}");
-        assert_eq!(warning.contains("mcr differs in its password"), number == changes.len() - 1, "{warning}");
+        let warning = difference(&configured, &upstreams, &keyring).unwrap_or_default();
+        assert!(warning.contains(expected) && !warning.contains("hunter2"), "{expected}: {warning}");
     }
 }
 

@@ -151,7 +151,7 @@ async fn new_metadata_on_an_old_store_is_named_everywhere_until_it_takes_the_sto
     assert!(world.metrics(&server).await.contains("roadstead_store_other_owner 1"));
     assert_eq!(files(&world.data("blobs/backups")), backups);
 
-    assert!(does(&["cache", "take-over"]).0);
+    assert!(does(&["cache", "take-over", "--yes"]).0);
     assert!(does(&["image", "warm", &image]).0);
     assert!(!does(&["doctor"]).1.contains(NAMED));
     assert!(server.stop().printed.contains(NAMED), "the start has said it");

@@ -82,7 +82,7 @@ async fn upstreams_that_differ_from_the_stored_ones_cause_a_warning() {
     let second = Roadstead::start(world.serve(&args));
     let warning = second.printed_line("Warning: ");
     assert!(warning.contains("apply on the first start only"), "{warning}");
-    assert!(warning.contains(&format!("local={} (valid for 24h)", world.upstream.url())), "{warning}");
+    assert!(warning.contains("other is not stored"), "{warning}");
     world.pull(&second, TAG).await;
     second.stop();
 

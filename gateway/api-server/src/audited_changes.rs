@@ -59,6 +59,10 @@ pub(super) fn taken_over(region: &RegionId) -> AuditedChange {
     change("storage.take_over", None, Some(&region.to_string()), None)
 }
 
+pub(super) fn backed_up(name: &str) -> AuditedChange {
+    change("backup.create", None, Some(name), None)
+}
+
 /// The ID of the object that a command has created.
 pub(super) fn created_id(outcome: &Outcome) -> Option<u64> {
     match outcome {

@@ -132,6 +132,7 @@ pub struct DiagnosisServices {
 /// The services for the handlers that start long-running work on the cache, such as garbage collection.
 pub struct MaintenanceServices {
     pub scrubber: Arc<Scrubber>,
+    pub backups: Arc<Backups>,
     pub warm_up: Arc<WarmUp>,
     pub warm_up_turns: ConcurrencyLimits<GroupId>,
 }

@@ -103,6 +103,7 @@ pub(super) fn api_services(services: &Services) -> api::Services {
         }),
         maintenance: Arc::new(api::MaintenanceServices {
             scrubber: Arc::clone(&services.scrubber),
+            backups: Arc::clone(&services.backups),
             warm_up: Arc::clone(&services.warm_up),
             warm_up_turns: ConcurrencyLimits::new(WARM_UPS_MAX, WARM_UPS_OF_A_GROUP_MAX),
         }),

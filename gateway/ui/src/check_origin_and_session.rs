@@ -26,7 +26,7 @@ use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::sign_in::{self, SignInLink};
 use crate::visit::Visit;
-use crate::{assets, layout, pages, security_headers};
+use crate::{assets, documentation, layout, pages, security_headers};
 
 const NO_METADATA: &str =
     "The session cannot be checked, because no metadata node answers. Run “roadstead cluster status”.";
@@ -53,7 +53,10 @@ impl WebInterface {
     /// call.
     pub fn with_link(backend: Backend, link: Option<SignInLink>) -> Self {
         let sign_in = sign_in::routes(link, &backend);
-        let router = pages::routes().merge(sign_in).route("/ui/theme", axum::routing::post(set_theme));
+        let router = pages::routes()
+            .merge(sign_in)
+            .merge(documentation::routes())
+            .route("/ui/theme", axum::routing::post(set_theme));
         Self { backend, router: router.fallback(|_: Visit| async { PageError::not_found() }) }
     }
 

@@ -13,6 +13,7 @@ mod components;
 mod check_origin_and_session;
 mod cookie_encryption;
 mod cross_site_forms;
+mod documentation;
 mod error;
 mod fields;
 mod format;

@@ -59,6 +59,8 @@ pub enum BackupError {
     OtherKey,
     #[error("the object {0} is damaged: choose an older backup")]
     Damaged(BackupPart),
+    #[error("another gateway was writing one at the same time; try again")]
+    Displaced,
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -78,6 +80,8 @@ pub struct Backups {
     /// The backups in the store that this cluster's secret key cannot decrypt. They are remembered so that each is read
     /// only once.
     foreign: Mutex<BTreeSet<BackupName>>,
+    /// Held while a backup is written, because a writer deletes the incomplete backups that it finds.
+    writing: tokio::sync::Mutex<()>,
 }
 
 impl Backups {
@@ -99,6 +103,7 @@ impl Backups {
             started_at: Instant::now(),
             newest: AtomicU64::new(0),
             foreign: Mutex::default(),
+            writing: tokio::sync::Mutex::default(),
         }
     }
 
@@ -138,7 +143,7 @@ impl Backups {
             let is_due = !has_written || self.newest().is_none() || self.age() >= interval;
             if is_due && Instant::now() >= next_attempt && self.session.is_oldest_in_region() {
                 match self.renew().await {
-                    Ok(()) => has_written = true,
+                    Ok(_) => has_written = true,
                     Err(BackupError::Owner(OwnerError::Other { .. })) => {}
                     Err(error) => {
                         warn!(
@@ -189,18 +194,26 @@ impl Backups {
         Ok(())
     }
 
-    /// Writes a backup, and deletes those that are no longer needed.
-    async fn renew(&self) -> Result<(), BackupError> {
+    /// Writes a backup now, and deletes those that are no longer needed. Returns its name and its size in bytes.
+    ///
+    /// # Errors
+    /// If the metadata or the store is unavailable, or if the store belongs to another cluster.
+    pub async fn renew(&self) -> Result<(BackupName, usize), BackupError> {
+        let _writing = self.writing.lock().await;
         self.owner.check().await?;
         // Old backups are also deleted before writing, so that the incomplete ones of failed attempts do not
         // accumulate.
         self.delete_unneeded().await?;
         let backup = BackupName::at(self.clock.now());
         let bytes = write(&self.owner.store, &self.keyring, backup, self.owner.meta.snapshot().await?).await?;
+        if !self.owner.store.backups().await?.iter().any(|one| one.name == backup && one.is_complete()) {
+            return Err(BackupError::Displaced);
+        }
         self.foreign.lock().remove(&backup);
         self.newest.store(backup.time().0, Ordering::Relaxed);
         info!(%backup, bytes, "wrote a backup of the metadata");
-        self.delete_unneeded().await
+        self.delete_unneeded().await?;
+        Ok((backup, bytes))
     }
 
     async fn delete_unneeded(&self) -> Result<(), BackupError> {

@@ -232,7 +232,7 @@ impl Args {
         if !self.start_roadstead {
             return Ok(None);
         }
-        let roadstead = LocalRoadstead::start(&[&format!("--upstream=driver={url}")]).await?;
+        let roadstead = LocalRoadstead::start(&format!("--upstream=driver={url}")).await?;
         plan.servers[0] = Server::at("Roadstead", &format!("{}/all", roadstead.url));
         // The server is monitored only on systems that have `/proc`.
         plan.servers[0].monitors.extend(processor_time(&[roadstead.id()]).map(|_| roadstead.id().to_string()));

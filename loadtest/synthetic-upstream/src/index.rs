@@ -62,6 +62,14 @@ pub struct Bundle {
     pub(crate) blobs: Vec<Blob>,
 }
 
+impl Bundle {
+    /// Adds a blob that no manifest names.
+    pub fn with_blob(mut self, blob: Blob) -> Self {
+        self.blobs.push(blob);
+        self
+    }
+}
+
 impl From<&Image> for Bundle {
     fn from(image: &Image) -> Self {
         Self { top: image.manifest().clone(), inner: Vec::new(), blobs: image.blobs().cloned().collect() }

@@ -27,7 +27,11 @@ async fn visit_pages(link: &str) {
     let signed_in = client.post(link).header("origin", url).send().await.unwrap();
     let session = signed_in.headers()["set-cookie"].to_str().unwrap().split(';').next().unwrap();
     for (page, text) in [
-        ("", "What the cache saved"),
+        ("", "TB"),
+        ("images/docker.io/library/nginx:1.29", "held"),
+        ("images/quay.io/prometheus/prometheus:v3.5.0", "no signatures found"),
+        ("images/docker.io/library/golang:1.25", "was recalled"),
+        ("why?q=library/node:16", "gets no security updates"),
         ("registries/1", "dhi.io/python"),
         ("registries/1/warm-up", "alpine:3.20"),
         ("registries/2", "docker-hub"),
@@ -92,6 +96,8 @@ fn the_trial_reports_its_real_settings_and_the_same_pulls_without_a_cache() {
     let report: Value = serde_json::from_str(&run(&mut program(temporary.path(), line))).unwrap();
 
     assert_eq!(report["title"], "Load test: 2 runners, 4 pulls");
+    let verdict = report["verdict"].as_str().unwrap();
+    assert!(verdict.starts_with("With the cache, the upstream sent") && verdict.ends_with("4 pulls."), "{verdict}");
     assert!(report["setup"]["servers"][0].as_str().unwrap().starts_with("Roadstead: the driver’s machine"));
     let [cached, direct] = [0, 1].map(|server| &report["loads"][0]["servers"][server]);
     assert_eq!([&cached["completed"], &direct["completed"]], [4, 4]);

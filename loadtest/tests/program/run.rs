@@ -117,7 +117,7 @@ async fn a_scenario_serves_its_images_plays_its_events_and_writes_a_page() {
     let measured = &report["loads"][0]["servers"][0];
     assert_eq!((code, &measured["completed"], &measured["cost"]["upstream_bytes"]), (0, &6.into(), &measured["bytes"]));
     let page = std::fs::read_to_string(page).unwrap();
-    assert!(page.contains("Passed. The server completed 6 pulls") && !page.contains("<b>"));
+    assert!(page.contains("Passed. With the cache: 6 pulls") && !page.contains("<b>"));
     assert!(page.contains("Without a cache: 6 pulls") && page.contains("its machine is not known"));
     assert_eq!(std::fs::read_to_string(mark).unwrap(), "ran\n", "the pulls without a cache run no command");
 }

@@ -1,12 +1,13 @@
-// Takes the pictures of the README. Argument: the time zone.
-const { execSync, spawnSync } = require("node:child_process");
+// Takes the pictures of the README, from the demo.
 const { open } = require("./browser");
 
-const { ROADSTEAD_TOKEN: token, ROADSTEAD_SCREENSHOTS: directory } = process.env;
-const HOST = "127.0.0.1:8080";
+const { ROADSTEAD_URL: url, ROADSTEAD_TOKEN: token, ROADSTEAD_SCREENSHOTS: directory } = process.env;
+// The zone of the demo's fleet, in which it is 16:00 now. The names of these zones have the opposite sign.
+const hoursAhead = ((16 + 36 - new Date().getUTCHours()) % 24) - 12;
+const timezoneId = `Etc/GMT${hoursAhead > 0 ? "-" : "+"}${Math.abs(hoursAhead)}`;
 
 async function pictures({ newPage, step }) {
-  const page = await newPage({ timezoneId: process.argv[2], reducedMotion: "reduce" });
+  const page = await newPage({ timezoneId, reducedMotion: "reduce" });
   const headline = (name) => page.getByRole("heading", { level: 1, name }).waitFor();
   async function take(name, colorScheme) {
     await page.waitForLoadState();
@@ -30,16 +31,11 @@ async function pictures({ newPage, step }) {
     await take("images", "dark");
   });
 
-  await step("a pull that fails because the upstream has revoked the password", async () => {
-    execSync("roadstead upstream update dhi --username user --password-stdin", { input: "revoked" });
-    const source = `docker://${HOST}/all/dhi.io/golang:1.25`;
-    const { stderr } = spawnSync("skopeo", ["copy", "--src-tls-verify=false", `--src-creds=ci:${token}`, source, "dir:pulled"], { encoding: "utf8" });
-    await page.goto("/ui/why");
-    await page.locator("main textarea").fill(stderr);
-    await page.getByRole("button", { name: "Explain" }).click();
-    await headline(/password/);
+  await step("a pull that a rule has refused", async () => {
+    await page.goto("/ui/why?q=library/node:16");
+    await headline(/rule/);
     await take("why", "light");
   });
 }
 
-open(`http://${HOST}`).then((browser) => pictures(browser).finally(browser.close));
+open(url).then((browser) => pictures(browser).finally(browser.close));

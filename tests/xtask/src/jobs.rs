@@ -40,7 +40,7 @@ macro_rules! long_e2e {
     };
 }
 
-/// Builds the last release before this commit. Until the first one, formats change freely, and the upgrade is a restart.
+/// Builds the last release before this commit. Until the first one, the upgrade is a restart.
 const BUILD_PREVIOUS: &str = r#"rm -rf "$TARGET/previous"
     tag=$(git describe --tags --abbrev=0 HEAD^ 2>/dev/null) || exec install -Dt "$TARGET/previous/target/release" "$TARGET/release/roadstead"
     git clone -q --branch "$tag" . "$TARGET/previous"; cd "$TARGET/previous"; cargo build --release --locked --target-dir target"#;
@@ -64,7 +64,7 @@ pub const JOBS: &[Job] = &[
     ]),
     job("tests", Gate, "the tests that need nothing but cargo", &["cargo test --workspace --locked \"$@\""]),
     job("clients", Gate, "real clients, the guides, the web interface, disks, S3, the simulation, the chief trials of a cluster", &[TOOLS, BUILD, e2e!(
-        "not test(/^(cluster::trials|load_|monitoring|pictures|provider|unusual_|year)|emulated|minio|storage_suite|podman_gets|buildah|replace_each_other|real_processes_keep/) \
+        "not test(/^(cluster::trials|load_|monitoring|pictures|provider|unusual_|year)|emulated|minio|storage_suite|podman_gets|buildah|act_runs|replace_each_other|real_processes_keep/) \
          or test(/trials::(handover|quorum|leader)::|herd::concurrent|leader_is_partitioned/)"
     )]),
 
@@ -84,6 +84,8 @@ pub const JOBS: &[Job] = &[
     ]),
     job("engines", Guards(&["gateway/src/pull/", "docs/guides/clients.md", "tests/e2e/src/clients/"]),
         "podman and buildah, which pull with the library of skopeo", &[TOOLS, BUILD, e2e!("test(/podman_gets|buildah/)")]),
+    job("github-actions", Guards(&["gateway/src/", "docs/guides/ci-fleet.md", "tests/e2e/src/guides/"]),
+        "the workflow of the fleet guide, run by act", &[".ci/tools e2e act", BUILD, e2e!("test(act_runs)")]),
     job("object-stores", Guards(&["Cargo.lock", "storage/", "cli/src/settings/storage", "tests/e2e/src/object_stores.rs", "tests/e2e/gcs_proxy.py"]),
         "the storage suite over S3, and emulators of the clouds", &[".ci/tools e2e emulators", BUILD, e2e!("test(/^object_stores::.*(emulated|minio|storage_suite)/)")]),
     job("certificates", Guards(&["Cargo.lock", "clients/https/", "gateway/upstream/", "tests/e2e/src/unusual_registries/", "tests/e2e/tls_server.py"]),
@@ -109,7 +111,11 @@ pub const JOBS: &[Job] = &[
     job("monitoring", Guards(&["deploy/monitoring/", "docs/fixing/runbook.md", "tests/e2e/src/monitoring.rs"]),
         "the alerts and the dashboard", &[TOOLS, BUILD, e2e!("test(/^monitoring::/)")]),
     job("schema", Guards(&["Cargo.lock", "proto/schema/", "proto/generate"]),
-        "that the generated protobuf code is current", &["cargo test --workspace --locked --bin roadstead-proto-generate"]),
+        "that the protobuf schema is compatible with each release, and its generated code current", &[
+        ".ci/tools linters",
+        r#"for frozen in tests/formats/*.binpb.gz; do buf breaking proto/schema --against "$frozen"; done"#,
+        "cargo test --workspace --locked --bin roadstead-proto-generate",
+    ]),
     job("dependencies", Guards(&["Cargo.lock", "Cargo.toml", "deny.toml"]),
         "licences, sources and bans of crates", &[".ci/tools linters", "cargo deny --workspace --locked check --hide-inclusion-graph licenses sources bans"]),
     job("workflows", Guards(&[".github/"]), "the workflows, by actionlint", &[".ci/tools linters", "actionlint"]),
@@ -134,6 +140,7 @@ pub const JOBS: &[Job] = &[
         BUILD_PREVIOUS,
         concat!(r#"ROADSTEAD_PREVIOUS_BIN="$TARGET/previous/target/release/roadstead" "#, long_e2e!("test(upgraded)")),
     ]),
+    job("long-release", Long, "builds all that a release publishes, then installs and tries it", &[".ci/release"]),
     job("long-year", Long, "800 days of a simulated wall clock", &[TOOLS, BUILD_RELEASE, long_e2e!("test(/^year::/)")]),
     job("long-pages", Long, "each page at three widths in both themes, and the full first load test", &[
         TOOLS,
@@ -155,7 +162,7 @@ pub const JOBS: &[Job] = &[
     job("long-benchmarks", Long, "the loss of a leader, and a garbage collection", &["cargo bench --workspace --locked --bench failover --bench collection"]),
     job("advisories", Long, "known vulnerabilities of crates; needs the internet", &[".ci/tools linters", "cargo deny --workspace --locked check advisories"]),
 
-    job("e2e", Task, "the end-to-end tests whose names contain an argument", &[".ci/tools e2e terraform", BUILD, e2e!("not test(/^year::|emulated|minio|replace_each_other/)")]),
+    job("e2e", Task, "the end-to-end tests whose names contain an argument", &[".ci/tools e2e terraform", BUILD, e2e!("not test(/^year::|emulated|minio|act_runs|replace_each_other/)")]),
     job("bench", Task, "a benchmark by name: scale, fleet_week, latency, tiered, failover or collection", &[r#"cargo bench --workspace --locked --bench "$1" -- "${@:2}""#]),
     job("first-pulls", Task, "first pulls over real TCP; the arguments are those of loadtest/first-pulls", &["loadtest/first-pulls \"$@\""]),
     job("compare", Task, "Roadstead against other caches; the arguments are those of loadtest/compare", &["loadtest/compare \"$@\""]),
@@ -166,6 +173,11 @@ pub const JOBS: &[Job] = &[
         concat!(r#"ROADSTEAD_SCREENSHOTS="$PWD/docs/images" "#, e2e!("test(/^pictures::/)")),
     ]),
     job("generate", Task, "the Rust code for proto/schema", &["cargo run --locked -p roadstead-proto-generate"]),
+    job("freeze", Task, "record the fixtures of this release in tests/formats; the argument is its version, such as 0.2", &[
+        ".ci/tools linters",
+        "cargo test --workspace --locked --test it -- --ignored record_the_fixture",
+        r#"buf build proto/schema --exclude-source-info --output "tests/formats/$1.binpb.gz""#,
+    ]),
     job("golden", Task, "write the golden files and the generated pages again", &[
         "UPDATE_GOLDEN=1 cargo test --workspace --locked -- golden:: the_reference_pages_are_current the_documentation_is_up_to_date",
         TOOLS,

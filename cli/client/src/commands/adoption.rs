@@ -8,6 +8,7 @@ use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::aligned;
 use roadstead_proto::text::{count, counted, percent};
 
+use super::usage::days_since;
 use crate::error::Result;
 use crate::find::number;
 use crate::names::Names;
@@ -22,9 +23,9 @@ Refused requests for such an image count too, because a client with a mirror the
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
-    /// How many weeks to cover, up to today
-    #[arg(long, value_name = "NUMBER", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..))]
-    weeks: u32,
+    /// The start, rounded to whole weeks: a date such as 2026-11-01, or a duration before now
+    #[arg(long = "from", value_name = "TIME", default_value = "28d", value_parser = days_since)]
+    days: u32,
     /// Only the pulls of this group, by its number or path
     #[arg(long, conflicts_with = "registry")]
     group: Option<GroupName>,
@@ -38,7 +39,8 @@ pub struct Flags {
 
 pub async fn run(api: &Api, flags: Flags) -> Result {
     let registry_id = number::<FullRegistry>(api, flags.registry).await?;
-    let query = AdoptionQuery { weeks: Some(flags.weeks.into()), group_id: flags.group, registry_id, format: None };
+    let query =
+        AdoptionQuery { weeks: Some(flags.days.div_ceil(7).into()), group_id: flags.group, registry_id, format: None };
     let adoption = api.call("show the adoption of hardened images", v1::SHOW_ADOPTION.fields(&query)).await?;
     let names = Names::load(api).await?;
     Ok(CommandOutput::new(adoption_text(&adoption, &names, flags.limit), adoption.into_json()))

@@ -7,6 +7,7 @@ use roadstead_api::{AuditQuery, AuditRow, Record, RecordKind, Time, TrafficFilte
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
 use roadstead_cli_common::exit::progress;
+use roadstead_cli_common::text_forms::wrapped;
 use roadstead_proto::limits::AUDIT_RECORDS_MAX;
 use serde_json::json;
 
@@ -45,6 +46,9 @@ pub struct Flags {
     limit: u16,
 }
 
+/// Longer details, such as warnings, continue on further lines, so that they do not squeeze the other columns.
+const DETAIL_WIDTH: usize = 46;
+
 const COLUMNS: [Column<AuditRow>; 4] = [
     ("TIME (UTC)", |row| seconds(&row.first().at)),
     ("WHO", |row| cell(row.who())),
@@ -58,7 +62,8 @@ fn what(row: &AuditRow) -> String {
         let by_digest = format!("{}@{}", pull.shown_name(), pull.reference);
         lines[0] = lines[0].replace(&by_digest, &short_image(pull.shown_name(), &pull.reference));
     }
-    lines.extend(row.details().iter().map(|detail| format!("  {}", cell(detail))));
+    let details = row.details().into_iter().flat_map(|detail| wrapped(&cell(detail), DETAIL_WIDTH));
+    lines.extend(details.map(|line| format!("  {line}")));
     if row.is_unverified() {
         lines.push("  The file of this record may have been changed.".to_owned());
     }

@@ -89,8 +89,10 @@ impl ConfiguredClient {
         }));
         if self == Self::Docker {
             advice.push(format!("Before version 25, Docker needs the address without the path: {url}"));
-            advice
-                .push("Docker sends no credentials to a mirror, so this works only if pulls need no token".to_owned());
+            advice.push(
+                "Docker sends a mirror only its login for Docker Hub, so this works only if pulls need no token"
+                    .to_owned(),
+            );
         }
         if self == Self::Containerd {
             advice.push("If pulls need a token, add [host.\"…\".header] with authorization = \"Basic \" and the base64 of ci:TOKEN".to_owned());

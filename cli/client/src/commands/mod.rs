@@ -1,5 +1,6 @@
 //! The management commands. Each has a module of the same name, except that `logout`, `ui` and the docker credential
-//! helper are in `login`, `team` and `webhook` in `group`, and `check` in `rule`.
+//! helper are in `login`, `team` and `webhook` in `group`, `check` in `rule`, `sign-in` in `token`, and `backup` in
+//! `cache`.
 
 pub(crate) mod adoption;
 pub(crate) mod apply;

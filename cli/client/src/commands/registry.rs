@@ -1,17 +1,23 @@
 //! `roadstead registry`: manages virtual registries, each of which serves several upstreams under one prefix.
 
 use anyhow::bail;
-use roadstead_api::{FullRegistry, FullRegistryFields, GroupName, GroupQuery, RegistryFields, v1, v4};
+use roadstead_api::{FullRegistry, FullRegistryFields, FullUpstream, GroupName, GroupQuery, RegistryFields, v1, v4};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::exit::progress;
 use roadstead_proto::text::shell_word;
 use serde_json::json;
 
-use super::upstream::in_lookup_order;
+use super::upstream::{cache_is_lost, in_lookup_order};
+use crate::consent::Consent;
 use crate::error::{InputError, Result};
 use crate::find::{Identified, Named as _, find, identify};
-use crate::names::{NamedColumn, Names};
+use crate::names::{self, NamedColumn, Names};
 use crate::output::{CommandOutput, cell, optional, time};
+
+const WHY_ANOTHER_PREFIX: &str = "
+The prefix differs from the name, so that it can mean neither an account at Docker Hub nor another group's registry.
+An admin can choose one with `roadstead registry update --prefix`.
+";
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -46,21 +52,29 @@ pub enum Command {
         name: Option<String>,
         #[command(flatten)]
         settings: Settings,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Delete a virtual registry, and the upstreams that no other registry uses with their cache
     Delete {
         /// Its number or name
         registry: String,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Free a prefix that a registry had before it was renamed or deleted; for admins
     ReleasePrefix {
         /// The prefix. Pulls with it then no longer reach that registry, and another group can get it
         prefix: String,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Delete the cache of the upstreams that no other registry uses
     Purge {
         /// Its number or name
         registry: String,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -109,8 +123,13 @@ pub async fn run(api: &Api, command: Command) -> Result {
                 // taken when the user repeats the command.
                 drop(api.call("delete the new registry", v4::DELETE_REGISTRY.id(registry.id)).await);
             }
-            let next = format!("\nNext: roadstead upstream add NAME URL --registry {}\n", shell_word(&registry.name));
-            CommandOutput::one(&Names::of_groups(api).await?.columns(&COLUMNS), created?).and(&next)
+            let created = created?;
+            let mut next =
+                format!("\nNext: roadstead upstream add NAME URL --registry {}\n", shell_word(&registry.name));
+            if created.prefix.is_none() && created.pull_prefix != created.common.name {
+                next.insert_str(0, WHY_ANOTHER_PREFIX);
+            }
+            CommandOutput::one(&Names::of_groups(api).await?.columns(&COLUMNS), created).and(&next)
         }
         Command::Show { registry } => {
             let registry: Received<FullRegistry> = find(api, &registry).await?;
@@ -122,7 +141,11 @@ pub async fn run(api: &Api, command: Command) -> Result {
             settings: Settings { description: None, anonymous_pull: None, prefix: None, official_images: None, .. },
             ..
         } => bail!(InputError::NoChange("registry update")),
-        Command::Update { registry, name, settings } => {
+        Command::Update { registry, name, settings, consent } => {
+            if settings.anonymous_pull == Some(true) && !settings.open_shared_upstreams {
+                let before: Received<FullRegistry> = find(api, &registry).await?;
+                consent.ask(before.published_by_opening(&names::all(api).await?))?;
+            }
             let registry = identify::<FullRegistry>(api, &registry).await?;
             let fields = RegistryFields { name, description: settings.description.clone() };
             // The name and the description are sent first, in a request of their own. If the server refuses the new
@@ -139,22 +162,37 @@ pub async fn run(api: &Api, command: Command) -> Result {
             })?;
             CommandOutput::one(&Names::of_groups(api).await?.columns(&COLUMNS), changed)
         }
-        Command::Delete { registry } => {
+        Command::Delete { registry, consent } => {
             let registry = identify::<FullRegistry>(api, &registry).await?;
+            let goes = |name| format!("The upstream `{name}` is deleted too, with its password and its cached images.");
+            let upstreams = unshared_upstreams(api, &registry).await?.into_iter().map(goes);
+            consent.ask([format!("All pulls from registry {registry} will fail.")].into_iter().chain(upstreams))?;
             api.call(format!("delete registry {registry}"), v4::DELETE_REGISTRY.id(registry.id)).await?;
             CommandOutput::new(format!("Deleted registry {registry}.\n"), json!({"deleted": registry.id}))
         }
-        Command::ReleasePrefix { prefix } => {
+        Command::ReleasePrefix { prefix, consent } => {
+            consent.ask([format!("Pulls with the prefix {prefix} will fail, or get the images of its next owner.")])?;
             api.call(format!("release the prefix {}", cell(&prefix)), v1::RELEASE_PREFIX.id(prefix.clone())).await?;
             CommandOutput::new(format!("Released the prefix {prefix}.\n"), json!({"released": prefix}))
         }
-        Command::Purge { registry } => {
+        Command::Purge { registry, consent } => {
             let registry = identify::<FullRegistry>(api, &registry).await?;
+            consent.ask(unshared_upstreams(api, &registry).await?.iter().map(|name| cache_is_lost(name)))?;
             api.call(format!("purge registry {registry}"), v4::PURGE_REGISTRY.id(registry.id)).await?;
             let text = format!("Deleted the cache of the upstreams that only registry {registry} uses.\n");
             CommandOutput::new(text, json!({"purged": registry.id}))
         }
     })
+}
+
+/// The names of the upstreams of the registry's own group that no other registry uses.
+async fn unshared_upstreams(api: &Api, registry: &Identified) -> Result<Vec<String>> {
+    let group = api.call(format!("show registry {registry}"), v1::SHOW_REGISTRY.id(registry.id)).await?.group();
+    let mut all = names::all::<FullUpstream>(api).await?.into_value();
+    all.retain(|one| {
+        one.group() == group && one.registry_upstreams.iter().map(|link| link.registry_id).eq([registry.id])
+    });
+    Ok(all.into_iter().map(|one| one.common.name).collect())
 }
 
 /// Sends the registry settings that exist only in Roadstead's own API (`/api/v1`), not in the GitLab-compatible one

@@ -23,6 +23,7 @@ mod network;
 mod protected_images;
 mod size;
 mod table;
+mod toml_error;
 mod wrap;
 
 pub use duration::DurationText;
@@ -31,4 +32,5 @@ pub use network::Network;
 pub use protected_images::ProtectedImages;
 pub use size::{STORE_SIZE_MIN, SizeText};
 pub use table::{UNKNOWN, aligned, shown};
+pub use toml_error::toml_error;
 pub use wrap::{LINE_WIDTH, wrapped, wrapped_help};

@@ -32,7 +32,7 @@ upstreams = ['second']
 
 /// Runs `apply` with the password in the environment.
 fn apply(console: &Console, args: &[&str]) -> String {
-    let mut command = console.command(&[&["apply", "-f", "roadstead.toml"], args].concat());
+    let mut command = console.command(&[&["apply", "-f", "roadstead.toml", "--yes"], args].concat());
     command.env("SECOND_PASSWORD", "hunter2");
     let said = said(command);
     assert_eq!(said.code, Some(0), "{said:?}");
@@ -103,7 +103,7 @@ async fn undeclared_resources_are_deleted_only_with_prune() {
     assert_eq!(refused.code, Some(1));
     assert!(refused.out.contains("- registry default/default\n"), "{refused:?}");
     assert!(
-        refused.err.contains("would be deleted, and nothing was changed") && refused.err.contains("--yes"),
+        refused.err.contains("nothing was changed. The lines with - delete") && refused.err.contains("--yes"),
         "{refused:?}"
     );
     assert_eq!(console.json(&["registry", "list"]).as_array().unwrap().len(), 3);

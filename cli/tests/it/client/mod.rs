@@ -2,14 +2,17 @@
 
 mod adoption;
 mod audit;
+mod confirmations;
 mod console;
 mod declared;
 mod doctor;
 mod everyday;
+mod frozen;
 mod image_names;
 mod login;
 mod nouns;
 mod refusals;
 mod rules;
+mod sign_in;
 mod teams;
 mod usage;

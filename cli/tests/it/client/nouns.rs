@@ -23,8 +23,8 @@ async fn a_registry_is_created_changed_and_deleted() {
         (&shown["id"], &shown["anonymous_pull"], &shown["description"]),
         (&2.into(), &false.into(), &"for jobs".into())
     );
-    console.does(&["registry", "purge", "2"]);
-    assert_eq!(console.does(&["registry", "delete", "nightly"]), "Deleted registry `nightly`.\n");
+    console.does(&["registry", "purge", "2", "--yes"]);
+    assert_eq!(console.does(&["registry", "delete", "nightly", "--yes"]), "Deleted registry `nightly`.\n");
     let absent = console.fails(1, &["registry", "show", "nightly"]);
     assert!(absent.contains("there is no registry `nightly`; see `roadstead registry list`"), "{absent}");
     assert!(console.fails(1, &["registry", "show", "2"]).contains("registry `2` does not exist"));
@@ -67,8 +67,8 @@ async fn upstreams_are_added_ordered_and_linked() {
     let absent = console.fails(1, &["upstream", "unlink", "second", "--registry", "1"]);
     assert!(absent.contains("there is no upstream `second` in that registry"), "{absent}");
     console.does(&["upstream", "update", "second", "--name", "other"]);
-    console.does(&["upstream", "purge", "other"]);
-    console.does(&["upstream", "delete", "other"]);
+    console.does(&["upstream", "purge", "other", "--yes"]);
+    console.does(&["upstream", "delete", "other", "--yes"]);
     assert_eq!(console.json(&["upstream", "list"]).as_array().unwrap().len(), 1);
 }
 
@@ -323,9 +323,9 @@ async fn outputs_have_names_and_only_those_that_the_token_may_see() {
         assert!(console.does(&[noun, "list"]).contains(" team-a "), "{noun}");
     }
     assert!(console.does(&["upstream", "show", "2"]).contains("REGISTRIES  ci\n"));
-    assert_eq!(console.does(&["upstream", "purge", "2"]), "Deleted the cache of upstream `team-a/hub`.\n");
+    assert_eq!(console.does(&["upstream", "purge", "2", "--yes"]), "Deleted the cache of upstream `team-a/hub`.\n");
 
-    let mut of_team = console.command(&["upstream", "purge", "2"]);
+    let mut of_team = console.command(&["upstream", "purge", "2", "--yes"]);
     of_team.env("ROADSTEAD_TOKEN", token["token"].as_str().unwrap());
     assert_eq!(super::console::said(of_team).out, "Deleted the cache of upstream `hub`.\n");
 

@@ -10,7 +10,7 @@ use super::console::{Console, said};
 use crate::world::{REPOSITORY, TAG, World};
 use roadstead_testkit::Roadstead;
 
-const PAGE: &str = include_str!("../../../../docs/guides/teams.md");
+const PAGE: &str = include_str!("../../../../docs/guides/groups.md");
 
 /// Runs all `roadstead` commands of the page in one shell of the administrator.
 fn run_page(console: &Console, private_registry: &str) -> String {
@@ -79,7 +79,7 @@ async fn a_group_is_deleted_once_it_is_empty() {
     let console = Console::new().await;
     console.does(&["group", "create", "a/b", "--registry", "ci"]);
     assert!(console.fails(1, &["group", "delete", "a/b"]).contains("still has registries"));
-    console.does(&["registry", "delete", "ci"]);
+    console.does(&["registry", "delete", "ci", "--yes"]);
     console.does(&["group", "delete", "a/b"]);
     assert!(!console.does(&["group", "list"]).contains("a/b"));
 }

@@ -57,7 +57,7 @@ async fn a_changed_password_causes_a_warning() {
     world.write("password", "another");
     let roadstead = Roadstead::start(world.serve(&["--config", &file]));
     let warning = roadstead.printed_line("Warning: ");
-    assert!(warning.contains(&format!("as {USER}")), "{warning}");
+    assert!(warning.contains("another username or password"), "{warning}");
     world.pull(&roadstead, TAG).await;
     roadstead.stop();
 }

@@ -77,3 +77,18 @@ async fn a_search_with_one_hit_leads_to_it() {
     let link = admin.open(&format!("/ui/search?q={log}")).await.location;
     assert!(link.len() < 3000 && link.ends_with("manifest%20unknown"), "a link of {} bytes", link.len());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fresh_tag_is_checked_at_its_upstream_on_request() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    world.pull(&roadstead, "1").await;
+    world.until_recorded(&roadstead).await;
+    let newer = roadstead_synthetic::image::Image::builder(2).layers(&[100]).build();
+    world.upstream.push("library/demo", "1", &newer);
+    let admin = Visitor::admin(&world, &roadstead).await;
+    let page = "/ui/images/library/demo:1?registry=1";
+    assert!(admin.open(page).await.html.contains("Check the upstream now"));
+    admin.send(page, &[]).await;
+    assert_eq!(world.get(&roadstead, "manifests/1").await.headers()["docker-content-digest"], newer.digest());
+}

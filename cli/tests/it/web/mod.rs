@@ -3,6 +3,7 @@
 mod adoption;
 mod audit_and_why;
 mod cluster;
+mod documentation;
 mod images;
 mod issuer;
 mod protection;

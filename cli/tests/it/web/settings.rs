@@ -112,3 +112,12 @@ async fn the_page_of_work_on_the_store_ends_with_its_result() {
         assert!(last_report.starts_with(result) && last_report.ends_with("</html>"), "{last_report}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_is_written_at_the_press_of_a_button() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    assert_eq!(admin.send("/ui/settings/maintenance/backup", &[]).await.status, 303);
+    assert!(admin.open("/ui/settings/maintenance").await.html.contains("The newest is of"));
+}

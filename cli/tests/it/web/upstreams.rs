@@ -93,3 +93,30 @@ async fn a_pasted_key_keeps_its_lines_and_goes_to_a_token_host_only_if_it_is_typ
     assert_eq!(save("localhost", "").await.status, 303);
     assert!(save("other.example", "").await.html.contains("be blank"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_form_opens_an_account_to_anonymous_clients_unasked() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    let (url, warning) = (world.upstream.url() + "/paid", "can then pull, without a token");
+    let open = [("name", "default"), ("official_images", "true"), ("anonymous_pull", "true")];
+    assert_eq!(admin.send("/ui/registries/1/edit", &open).await.status, 303, "it has no account yet");
+
+    let form = |username| {
+        let times = [("cache_validity_seconds", "60"), ("stale_if_error_seconds", "60")];
+        let choices = [("action", "force"), ("host_only", "true"), ("on_error", "stop"), ("on_not_found", "stale")];
+        [&times[..], &choices, &[("name", "paid"), ("url", &url), ("username", username), ("password", "secret")]]
+            .concat()
+    };
+    let (paid, other_account) = (form("me"), form("other"));
+    assert!(admin.send("/ui/registries/1/add", &paid).await.html.contains(warning));
+    assert_eq!(admin.send("/ui/registries/1/add", &[&paid[..], &[("publishes", "true")]].concat()).await.status, 303);
+    assert!(admin.send("/ui/upstreams/2", &other_account).await.html.contains(warning));
+    admin.send("/ui/upstreams/2/remove", &[("registry", "1"), ("confirmed", "paid")]).await;
+    assert!(admin.send("/ui/registries/1/share", &[("upstream_id", "2")]).await.html.contains(warning));
+    admin.send("/ui/registries/1/share", &[("upstream_id", "2"), ("confirmed", "yes")]).await;
+
+    assert_eq!(admin.send("/ui/registries/1/edit", &open[..2]).await.status, 303);
+    assert!(admin.send("/ui/registries/1/edit", &open).await.html.contains(warning));
+}

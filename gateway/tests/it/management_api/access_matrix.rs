@@ -231,7 +231,7 @@ impl ManagementWorld {
             "IM2" => Case::new(About::Group, format!("{}?image=a", filled(&registry.to_string())), None),
             "IM3" => of(upstream, Some(json!({ "image": "a" }))),
             "WU2" | "WU4" => of(registry, None),
-            "ST3" | "ST5" => admins(plain, None),
+            "ST3" | "ST5" | "ST6" => admins(plain, None),
             "K2" | "S2" | "ST2" | "T5" => admins(plain, Some(json!({}))),
             "T2" => admins(plain, Some(token(number, group))),
             "T3" | "T6" => admins(filled(&self.made("/api/v1/tokens", token(number, group)).await.to_string()), None),
@@ -274,6 +274,8 @@ fn expected(endpoint: &Operation, about: About, role: Option<Role>, group: u64) 
     let Some(role) = role else { return 401 };
     let may = match about {
         About::Check => false,
+        // Metadata in memory has no snapshots. The tests of the program write backups.
+        _ if role == Role::Admin && endpoint.id == "ST6" => return 503,
         _ if role == Role::Admin => true,
         About::Everyone => true,
         About::Cluster => false,

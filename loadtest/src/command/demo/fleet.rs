@@ -43,22 +43,24 @@ impl Fleet {
         Self { url, access, last_job: 1000 }
     }
 
-    /// Runs each job twice, to get a cache miss and a hit. Then runs the jobs that are meant to fail.
-    pub(super) async fn run_first_jobs(&mut self) -> anyhow::Result<()> {
-        for job in JOBS.repeat(2) {
+    pub(super) async fn run_each_job(&mut self) -> anyhow::Result<()> {
+        for job in JOBS {
             self.run_job(job).await?;
-        }
-        for job in FAILING_JOBS {
-            let _ = self.run_job(job).await;
         }
         Ok(())
     }
 
-    /// Runs about two jobs a second.
+    pub(super) async fn run_failing_jobs(&mut self) {
+        for job in FAILING_JOBS {
+            let _ = self.run_job(job).await;
+        }
+    }
+
+    /// Runs about one job a second, like the simulated fleet at its peak.
     pub(super) async fn keep_running(&mut self) -> Infallible {
         let mut random = StdRng::seed_from_u64(1);
         loop {
-            tokio::time::sleep(Duration::from_millis(random.random_range(0..1000))).await;
+            tokio::time::sleep(Duration::from_millis(random.random_range(0..2000))).await;
             let jobs = if random.random_ratio(1, 200) { &FAILING_JOBS[..] } else { &JOBS };
             // The error is ignored. Any job can fail once the user changes the demo's settings, and the web interface
             // shows such failures.

@@ -1,22 +1,30 @@
 //! `roadstead-loadtest demo`: Roadstead, its upstreams and a small CI fleet on the loopback address.
 //!
-//! The server is an ordinary `roadstead serve`, set up by its command line and its API. All figures in its pages come from real pulls.
+//! The servers are an ordinary node and gateway, set up by the command line. The pulls since the start are real, and
+//! the week before it is [simulated](past_week).
 
 mod fleet;
 mod gitlab;
+mod past_week;
 mod upstreams;
 
 use std::collections::BTreeMap;
 use std::fs;
 
-use anyhow::{Context as _, bail, ensure};
-use http::Method;
+use anyhow::{Context as _, bail};
 use roadstead_loadtest::puller::Access;
 use roadstead_synthetic::registry::{Profile, Upstream};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use self::fleet::Fleet;
 use super::local_roadstead::{LocalRoadstead, terminated};
+
+const HELD: &str = "docker.io/library/nginx:1.29";
+const UNSIGNED: &str = "quay.io/prometheus/prometheus:v3.5.0";
+const POISONED: &str = "docker.io/library/golang:1.25";
+
+/// A stand-in for cosign. It fails the digests for which a file exists.
+const VERIFIER: &str = r#"[ ! -e "${1##*@}" ] || { echo 'Error: no signatures found'; exit 1; }"#;
 
 pub(super) async fn run() -> anyhow::Result<()> {
     tokio::select! {
@@ -33,21 +41,21 @@ pub(super) async fn run() -> anyhow::Result<()> {
 async fn serve() -> anyhow::Result<()> {
     eprintln!("Starting Roadstead and four synthetic upstreams");
     let upstreams = upstreams::start().await?;
-    let hub = &upstreams["docker-hub"];
-    let first_upstream = format!("--upstream=docker-hub={}", hub.url());
-    let mut roadstead = LocalRoadstead::start(&[&first_upstream, "--anonymous-pull=false"]).await?;
-    let access = Access::new(None, None, "linux/amd64".parse().expect("it is a platform"))?;
+    let options = format!("--upstream=docker-hub={} --anonymous-pull=false", upstreams["docker-hub"].url());
+    let (mut roadstead, node) = LocalRoadstead::start_cluster(&options).await?;
     create_registries(&roadstead, &upstreams).await?;
-    create_settings(&roadstead, &access.client(), &gitlab::start().await?).await?;
+    create_settings(&mut roadstead, &gitlab::start().await?).await?;
 
     eprintln!("Running the first CI jobs");
+    let access = Access::new(None, None, "linux/amd64".parse().expect("it is a platform"))?;
     let mut fleet = Fleet::new(roadstead.url.clone(), access);
-    fleet.run_first_jobs().await?;
-    // Demonstrates the cooldown rule, which withholds an image from clients until it has a minimum age. A new build is
-    // pushed under an existing tag, and `image warm` below fetches it into the cache.
-    hub.push("library/nginx", "1.29", &upstreams::image(0, 2_200));
-    roadstead.run("image warm --registry 1 library/nginx:1.29 library/alpine:3.20").await?;
-    roadstead.run("image warm --registry 1 --every 24h library/nginx:1.29 library/alpine:3.20").await?;
+    fleet.run_each_job().await?;
+    eprintln!("Simulating the past week");
+    // A report makes the gateway send its counts to the node.
+    roadstead.run("usage savings").await?;
+    past_week::record(node).await?;
+    publish_bad_images(&roadstead, &upstreams, &mut fleet).await?;
+    fleet.run_failing_jobs().await;
 
     print_instructions(&roadstead).await?;
     tokio::select! {
@@ -68,31 +76,33 @@ async fn create_registries(roadstead: &LocalRoadstead, upstreams: &BTreeMap<&str
     Ok(())
 }
 
-/// Configures the sign-in of CI jobs and a cleanup policy through the API, because the command line has no commands for
-/// them.
-async fn create_settings(roadstead: &LocalRoadstead, client: &reqwest::Client, gitlab: &str) -> anyhow::Result<()> {
-    let rules = [("shop/**", 1), ("data/**", 1), ("payments/**", 2)]
-        .map(|(project, group)| json!({ "project": project, "group_id": group, "role": "reader" }));
-    let provider = json!({ "name": "GitLab", "kind": "gitlab", "issuer": gitlab, "audience": roadstead.url });
-    let claims = json!({ "project_path": "payments/**", "ref_protected": "true" });
-    let claim_rule = json!({ "provider_id": 1, "group_id": 2, "role": "reader", "claims": claims });
-    let cleanup = json!({ "enabled": true, "cadence": 7, "keep_n_days_after_download": 30 });
-    for (method, path, body) in [
-        (Method::PUT, "v1/gitlab", json!({ "url": gitlab, "rules": rules })),
-        (Method::POST, "v1/identity_providers", provider),
-        (Method::POST, "v1/claim_rules", claim_rule),
-        (Method::POST, "v4/groups/1/-/virtual_registries/cleanup/policy", cleanup),
-    ] {
-        let response = client
-            .request(method, format!("{}/api/{path}", roadstead.url))
-            .header("private-token", roadstead.admin_token()?)
-            .header("content-type", "application/json")
-            .body(body.to_string())
-            .send()
+async fn create_settings(roadstead: &mut LocalRoadstead, gitlab: &str) -> anyhow::Result<()> {
+    for (projects, group) in [("shop", "default"), ("data", "default"), ("payments", "payments")] {
+        roadstead
+            .run(&format!("sign-in add gitlab-job project={projects}/** --issuer={gitlab} --group={group}"))
             .await?;
-        ensure!(response.status().is_success(), "Roadstead refused /api/{path}: {}", response.text().await?);
     }
-    Ok(())
+    roadstead.run("cache cleanup --group=default --unused-for=30d").await?;
+    roadstead.run("image warm --registry=1 --every=24h library/nginx:1.29 library/alpine:3.20").await?;
+    fs::write(roadstead.directory().join("verify"), VERIFIER)?;
+    let token = create_token(roadstead, "worker --check=signed").await?;
+    roadstead.start_client("check run signed -- /bin/sh verify {image}", &token)
+}
+
+/// Moves three tags to new images: a cooldown holds one, one fails its check, and one is pulled and then recalled.
+async fn publish_bad_images(
+    roadstead: &LocalRoadstead,
+    upstreams: &BTreeMap<&str, Upstream>,
+    fleet: &mut Fleet,
+) -> anyhow::Result<()> {
+    let [held, unsigned, poisoned] = [101, 102, 103].map(|seed| upstreams::image(seed, 2_200));
+    fs::write(roadstead.directory().join(unsigned.digest()), "")?;
+    upstreams["docker-hub"].push("library/nginx", "1.29", &held);
+    upstreams["quay"].push("prometheus/prometheus", "v3.5.0", &unsigned);
+    upstreams["docker-hub"].push("library/golang", "1.25", &poisoned);
+    roadstead.run(&format!("image warm --registry=1 {HELD} {UNSIGNED} {POISONED}")).await?;
+    fleet.run_each_job().await?;
+    roadstead.run(&format!("image recall {} --all-groups --reason=CVE-2027-1234", poisoned.digest())).await.map(drop)
 }
 
 async fn create_token(roadstead: &LocalRoadstead, arguments: &str) -> anyhow::Result<String> {
@@ -102,12 +112,21 @@ async fn create_token(roadstead: &LocalRoadstead, arguments: &str) -> anyhow::Re
 }
 
 async fn print_instructions(roadstead: &LocalRoadstead) -> anyhow::Result<()> {
+    let link = String::from_utf8(roadstead.run("ui").await?)?;
     println!(
         "
 The demo is ready. CI jobs of the teams shop, data and payments keep pulling small synthetic images.
+The week before now is simulated, with the sizes of the real images.
 Open the web interface as admin. This link works once:
 
   {link}
+
+Things to look at:
+
+  held by a cooldown  {url}/ui/images/{HELD}
+  failed a check      {url}/ui/images/{UNSIGNED}
+  recalled            {url}/ui/images/{POISONED}
+  a failed pull       {url}/ui/why?q=library/node:16
 
 Or sign in at {url}/ui/ with a token:
 
@@ -121,9 +140,9 @@ Try the command line in another terminal:
   {program} why library/node:16
 
 Ctrl-C ends the demo and deletes {directory}.",
-        link = roadstead.sign_in_link,
+        link = link.split_whitespace().find(|word| word.starts_with("http")).unwrap_or_default(),
         url = roadstead.url,
-        admin = roadstead.admin_token()?,
+        admin = roadstead.admin_token,
         maintainer = create_token(roadstead, "payments-lead --group payments --role maintainer").await?,
         reader = create_token(roadstead, "developer --group default --role reader").await?,
         program = roadstead.program().display(),

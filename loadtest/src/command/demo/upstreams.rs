@@ -15,7 +15,7 @@ const UPSTREAMS: [(&str, Profile, u64); 4] = [
     ("internal", Profile::Plain, 5),
 ];
 
-/// The demo's images, each as upstream, repository, tag and size in kilobytes. The real images are many times as large.
+/// The demo's images, each as upstream, repository, tag and size in kilobytes.
 const IMAGES: [(&str, &str, &str, u64); 13] = [
     ("docker-hub", "library/alpine", "3.20", 380),
     ("docker-hub", "library/golang", "1.25", 6_200),
@@ -31,6 +31,14 @@ const IMAGES: [(&str, &str, &str, u64); 13] = [
     ("quay", "prometheus/prometheus", "v3.5.0", 2_800),
     ("internal", "payments/ledger", "2.4.1", 1_200),
 ];
+
+/// The real images are about this many times as large.
+const SCALE: u64 = 20;
+
+/// The size in bytes that the real image has.
+pub(super) fn real_size(repository: &str, tag: &str) -> Option<u64> {
+    IMAGES.iter().find(|image| (image.1, image.2) == (repository, tag)).map(|image| image.3 * 1000 * SCALE)
+}
 
 pub(super) async fn start() -> std::io::Result<BTreeMap<&'static str, Upstream>> {
     let mut upstreams = BTreeMap::new();

@@ -83,8 +83,8 @@ impl Report {
         let mut notes: Vec<_> = incomplete.into_iter().chain(verdict::missed_thresholds(&loads)).collect();
         let passed = notes.is_empty();
         let verdict = if passed { verdict::headline(&loads) } else { format!("Failed. {}", notes.remove(0)) };
+        notes.extend(verdict::without_a_cache(&loads, scenario.upstream.bandwidth.unwrap_or_default(), passed));
         notes.push(verdict::summary(&loads, passed));
-        notes.extend(verdict::without_a_cache(&loads, scenario.upstream.bandwidth.unwrap_or_default()));
         notes.extend(other_notes.into_iter().chain(verdict::driver_limit(&loads)));
         Self { title: title::title(&scenario.title, &loads), passed, verdict, notes, setup, loads }
     }

@@ -92,8 +92,8 @@ fn reached(loads: &[LoadResult], server: usize) -> String {
 
 /// The report's sentences about the baseline run, in which the clients pull directly from the upstream without a cache.
 /// They also state `link`, the simulated bandwidth of the upstream. Empty if there was no baseline run.
-pub(super) fn without_a_cache(loads: &[LoadResult], link: Bandwidth) -> Vec<String> {
-    if !loads[0].servers.get(1).is_some_and(|second| second.is_baseline && second.cost.is_some()) {
+pub(super) fn without_a_cache(loads: &[LoadResult], link: Bandwidth, passed: bool) -> Vec<String> {
+    if !has_baseline(loads) {
         return Vec::new();
     }
     let failed = match loads.iter().map(|load| load.servers[1].failed).sum::<u64>() {
@@ -101,32 +101,52 @@ pub(super) fn without_a_cache(loads: &[LoadResult], link: Bandwidth) -> Vec<Stri
         failed => format!(" Another {} failed.", number(failed as f64)),
     };
     let costs = |server: usize| loads.iter().flat_map(move |load| &load.servers[server].cost);
-    // Formats the bytes that the upstream sent, for the runs with and without the cache. The number of pulls is
-    // included, because two runs of the same duration complete different numbers of pulls.
-    let [with, without] = [0, 1].map(|server| {
-        let sent = bytes(costs(server).filter_map(|cost| cost.upstream_bytes).sum::<u64>() as f64);
-        let completed = loads.iter().map(|load| load.servers[server].completed).sum::<u64>();
-        format!("{sent} for {} {}", number(completed as f64), loads[0].unit())
-    });
-    let cache = if loads.iter().any(|result| result.load.warm) { "the warmed cache" } else { "the cache" };
     let link = match (link.total, link.per_connection) {
-        (Some(total), _) => format!("The scenario limits it to {}/s.", bytes(total as f64)),
-        (None, Some(each)) => format!("The scenario limits each connection to {}/s.", bytes(each as f64)),
-        (None, None) => "It runs within the driver, so it is faster than a real one.".to_owned(),
+        (Some(total), _) => format!("The scenario limits the upstream to {}/s.", bytes(total as f64)),
+        (None, Some(each)) => {
+            format!("The scenario limits each connection to the upstream to {}/s.", bytes(each as f64))
+        }
+        (None, None) => "The upstream runs within the driver, so it is faster than a real one.".to_owned(),
     };
     let was_busy =
         costs(1).any(|cost| cost.driver_busy_seconds.max(cost.machine_busy_seconds) as f64 > BUSY_PART * cost.seconds);
     let busy = if was_busy { " The driver’s machine was fully busy." } else { "" };
-    vec![
-        format!("Without a cache: {}{failed}{busy}", reached(loads, 1)),
-        format!("The upstream sent {with} with {cache}, and {without} without. {link}"),
-    ]
+    // The saving is the headline, unless the test has failed.
+    let first = if passed { Some(format!("Passed. With the cache: {}", reached(loads, 0))) } else { saving(loads) };
+    first.into_iter().chain([format!("Without a cache: {}{failed}{busy} {link}", reached(loads, 1))]).collect()
+}
+
+fn upstream_bytes(loads: &[LoadResult], server: usize) -> f64 {
+    loads.iter().filter_map(|load| load.servers[server].cost.as_ref()?.upstream_bytes).sum::<u64>() as f64
+}
+
+fn completed(loads: &[LoadResult], server: usize) -> u64 {
+    loads.iter().map(|load| load.servers[server].completed).sum()
+}
+
+fn has_baseline(loads: &[LoadResult]) -> bool {
+    loads[0].servers.get(1).is_some_and(|second| second.is_baseline && second.cost.is_some())
+}
+
+/// The traffic of the upstream with and without the cache. Two runs of the same duration complete different numbers of
+/// pulls, which are then both named. `None` if there was no baseline run.
+fn saving(loads: &[LoadResult]) -> Option<String> {
+    let [with, without] = has_baseline(loads).then(|| [0, 1].map(|server| bytes(upstream_bytes(loads, server))))?;
+    let [pulls, direct_pulls] = [0, 1].map(|server| counted(completed(loads, server), loads[0].unit()));
+    let cache = if loads.iter().any(|result| result.load.warm) { "the warmed cache" } else { "the cache" };
+    Some(if pulls == direct_pulls {
+        format!("With {cache}, the upstream sent {with} instead of {without} for {pulls}.")
+    } else {
+        format!("With {cache}, the upstream sent {with} for {pulls}, instead of {without} for {direct_pulls}.")
+    })
 }
 
 pub(super) fn headline(loads: &[LoadResult]) -> String {
     let (result, first) = (&loads[0], &loads[0].servers[0]);
     let name = &first.server;
-    let Some(second) = rival(result) else { return format!("Passed. {name} completed {}", reached(loads, 0)) };
+    let Some(second) = rival(result) else {
+        return saving(loads).unwrap_or_else(|| format!("Passed. {name} completed {}", reached(loads, 0)));
+    };
     let failed_loads = |server: usize| loads.iter().filter(|load| load.servers[server].failed > 0).count();
     if let Some(worst) = (1..result.servers.len())
         .max_by_key(|other| failed_loads(*other))

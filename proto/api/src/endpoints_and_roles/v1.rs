@@ -5,7 +5,7 @@ use roadstead_proto::configuration::token::Role;
 
 use super::{Endpoint, Lines};
 use crate::{
-    Adoption, AdoptionQuery, AuditQuery, Caller, CheckClaim, CheckReport, CheckResult, CheckTask, ClaimRule,
+    Adoption, AdoptionQuery, AuditQuery, Backup, Caller, CheckClaim, CheckReport, CheckResult, CheckTask, ClaimRule,
     ClaimRuleSpec, Cluster, DigestVerdict, Expiry, Explanation, ExplanationQuery, FullRegistry, FullRegistryFields,
     FullUpstream, Garbage, GarbageFields, GitLab, GitLabChange, Group, GroupName, GroupQuery, GroupSpec,
     IdentityProvider, IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images,
@@ -216,6 +216,8 @@ pub const TAKE_OVER_STORAGE: Endpoint<(), (), ()> =
     Endpoint::put("ST5", "/api/v1/storage/owner", "Take over an object store that belongs to another cluster")
         .role(Role::Admin)
         .success(StatusCode::NO_CONTENT);
+pub const CREATE_BACKUP: Endpoint<(), (), Backup> =
+    Endpoint::post("ST6", "/api/v1/storage/backups", "Write a backup of the metadata now").role(Role::Admin);
 pub const LIST_IMAGES: Endpoint<(), ImageQuery, Images> =
     Endpoint::get("IM1", "/api/v1/images", "List the cached images with their sizes and pulls")
         .may_be_missing()

@@ -61,6 +61,15 @@ pub struct Backups {
     pub is_overdue: bool,
 }
 
+/// A backup of the metadata that has been written to the object store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Backup {
+    /// The name by which `--restore` selects it.
+    pub name: String,
+    /// Its size in the store.
+    pub bytes: u64,
+}
+
 /// A connected gateway.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterGateway {

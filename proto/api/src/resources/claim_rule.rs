@@ -11,6 +11,9 @@ use super::token::Role;
 use crate::Time;
 use crate::spec::{FieldError, Spec, invalid};
 
+/// The issuer of the ID tokens of all accounts at github.com.
+pub const GITHUB_ISSUER: &str = "https://token.actions.githubusercontent.com";
+
 /// A rule that gives a group and a role to OpenID Connect ID tokens that have certain claims.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimRule {
@@ -38,6 +41,17 @@ pub struct ClaimRuleSpec {
 }
 
 impl ClaimRuleSpec {
+    /// Whether a claim limits the jobs of GitHub Actions to one account or enterprise. A pattern is not enough, because
+    /// strangers can register a name that matches it.
+    pub fn names_a_github_owner(&self) -> bool {
+        let has_owner = |name: &str| {
+            ["repository", "repository_id", "repository_owner", "repository_owner_id", "enterprise", "sub"]
+                .contains(&name)
+        };
+        let is_exact = |value: &str| !value.split('/').next().unwrap_or_default().contains('*');
+        self.claims.iter().any(|(name, value)| has_owner(name) && is_exact(value))
+    }
+
     pub fn parsed_claims(&self) -> Result<domain::Claims, FieldError> {
         let parse = |(name, value): (&String, &String)| {
             Ok(domain::Claim {

@@ -47,6 +47,8 @@ pub struct FullRegistry {
     pub anonymous_pull: bool,
     /// Whether pulls need a token. This follows from `anonymous_pull` and from the gateway's own setting.
     pub needs_token: bool,
+    /// Whether even clients on other machines need no token.
+    pub is_public: bool,
     /// The upstreams of the virtual registry, in the order in which they are asked.
     pub registry_upstreams: Vec<RegistryUpstream>,
     /// The path prefix that an admin has chosen, such as `ci` in `cache.example/ci/library/python`; null if the prefix

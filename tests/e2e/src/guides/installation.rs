@@ -37,7 +37,7 @@ impl Installation {
             sandbox.write(file, "secret");
         }
         let private = start_private_registry(&sandbox).await;
-        let roadstead = start_server(&sandbox, tables);
+        let roadstead = start_server(&sandbox, tables, &format!("--upstream-ca {CA_FILE}"));
 
         let docker = start_docker(&sandbox, "{}");
         sandbox.set("DOCKER_BUILDKIT", "1");
@@ -107,9 +107,9 @@ async fn start_private_registry(sandbox: &Sandbox) -> Upstream {
     upstream
 }
 
-fn start_server(sandbox: &Sandbox, tables: &str) -> Roadstead {
+pub fn start_server(sandbox: &Sandbox, tables: &str, options: &str) -> Roadstead {
     sandbox.run(&format!(
-        "echo 127.0.0.1 images.example.com >>/etc/hosts
+        "echo 127.0.0.1 images.example.com >>/etc/hosts; mkdir -p {SECRETS}
          openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=images.example.com \
             -addext subjectAltName=DNS:images.example.com -keyout {SECRETS}/secret_tls.key -out {SECRETS}/secret_tls.pem"
     ));
@@ -119,7 +119,7 @@ fn start_server(sandbox: &Sandbox, tables: &str) -> Roadstead {
     // The upstreams have port 443 of other loopback addresses.
     let settings = page("running/one-server").block_after("<!-- file: serve -->").with("0.0.0.0", "127.0.0.1");
     sandbox.write("serve.toml", &(settings.0 + tables));
-    let roadstead = sandbox.serve(&format!("--config serve.toml --data-dir {DATA} --upstream-ca {CA_FILE}"));
+    let roadstead = sandbox.serve(&format!("--config serve.toml --data-dir {DATA} {options}"));
     sandbox.set("ROADSTEAD_URL", "https://images.example.com");
     sandbox.set("ROADSTEAD_TOKEN", sandbox.read(&format!("{DATA}/admin-token")));
     roadstead

@@ -1,5 +1,6 @@
 //! Follows each guide from top to bottom on a new installation, and checks that it ends as it promises.
 
+mod github_actions;
 mod installation;
 
 use roadstead_testkit::Sandbox;
@@ -55,7 +56,7 @@ async fn a_fleet_pulls_anonymously_through_the_mirror_and_by_name_with_the_prefi
 async fn private_images_reach_only_their_group() {
     let installation = Installation::start().await;
     installation.follow("guides/private-registries");
-    installation.follow("guides/teams");
+    installation.follow("guides/groups");
     let refused = installation.sandbox.fails("docker pull images.example.com/dev/platform/app:1.0");
     assert!(refused.contains("the virtual registry does not exist"), "{refused}");
 }
@@ -167,4 +168,16 @@ async fn the_image_names_of_other_caches_keep_working() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_tag_is_explained() {
     assert!(Installation::start().await.follow("fixing/my-pull-fails").contains("No upstream"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn on_a_terminal_a_deletion_waits_for_a_yes() {
+    let installation = Installation::start().await;
+    let sandbox = &installation.sandbox;
+    let answer =
+        |answer: &str| sandbox.output(&format!("script -qec 'roadstead upstream delete quay' /dev/null <<<{answer}"));
+    for declined in [answer("''"), answer("no")] {
+        assert!(declined.code == Some(1) && declined.printed.contains("Continue? [y/N]"), "{declined:?}");
+    }
+    assert!(answer("y").printed.contains("Deleted upstream `quay`"));
 }

@@ -8,6 +8,7 @@ use roadstead_api::schema::without_unknown_keys;
 use roadstead_api::spec::{self, Spec as _};
 use roadstead_api::{ConnectionFields, FullRegistryFields, RegistryFields, RegistrySpec, Rule, UpstreamSpec};
 use roadstead_cli_common::text_forms::shown;
+use roadstead_cli_common::text_forms::toml_error;
 use roadstead_cli_common::upstream_table::UpstreamTable;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::UpstreamUrl;
@@ -153,9 +154,8 @@ pub(crate) fn read(path: &Path, variable: &impl Fn(&str) -> Option<OsString>) ->
 
 pub(super) fn parse(text: &str, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Desired, String> {
     let file: File = toml::from_str(text).map_err(|error| {
-        // The error has the line number but not the text of the line, which may contain a misplaced password.
-        let line = error.span().map_or(1, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);
-        format!("line {line}: {}", shown(error.message()))
+        let (line, message) = toml_error(text, &error);
+        format!("line {line}: {}", shown(&message))
     })?;
     let registries = file.registries.into_iter().map(registry).collect::<Result<_, _>>()?;
     let upstreams = file.upstreams.into_iter().map(|one| upstream(one, variable)).collect::<Result<_, _>>()?;

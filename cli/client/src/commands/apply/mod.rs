@@ -6,6 +6,7 @@ mod execute;
 mod file;
 pub(crate) mod plan;
 mod prune;
+mod publications;
 pub(crate) mod render;
 mod rules;
 pub(crate) mod server_state;
@@ -14,16 +15,17 @@ mod steps;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use anyhow::bail;
 use roadstead_cli_common::api::Api;
+use roadstead_proto::text::counted;
 use serde_json::json;
 
 use self::execute::execute;
 use self::plan::plan;
 use self::server_state::ServerState;
 use self::steps::{Permission, Plan};
+use crate::consent::Consent;
 use crate::error::Result;
-use crate::output::CommandOutput;
+use crate::output::{CommandOutput, cell};
 
 pub(crate) const LONG_ABOUT: &str = "\
 Apply registries and upstreams from a file. Applying the same file again changes nothing.
@@ -61,6 +63,8 @@ pub struct Flags {
     dry_run: bool,
     #[command(flatten)]
     permission: Permission,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 pub async fn run(
@@ -69,7 +73,7 @@ pub async fn run(
     variable: &impl Fn(&str) -> Option<OsString>,
     say: impl Fn(CommandOutput),
 ) -> Result<()> {
-    let Flags { file, dry_run, permission } = flags;
+    let Flags { file, dry_run, permission, consent } = flags;
     let desired = file::read(&file, variable)?;
     let actual = ServerState::fetch(api).await?;
     let plan = plan(&desired, &actual, permission)?;
@@ -77,6 +81,7 @@ pub async fn run(
         say(CommandOutput::new("Nothing to do.\n", json!({"changes": [], "applied": true})));
         return Ok(());
     }
+    let mut consequences = publications::of(&desired, &actual);
     if dry_run {
         // The server would try the rules without the new upstreams and registries, and report false doubts.
         let doubts = if plan.adds_upstreams_or_registries() && !desired.rules.is_empty() {
@@ -84,16 +89,18 @@ pub async fn run(
         } else {
             rules::doubts(api, &desired.rules, &actual).await
         };
-        say(answer(&plan, false, &(doubts + "Nothing was changed: --dry-run.\n")));
+        let published: String = consequences.iter().map(|sentence| cell(sentence) + "\n").collect();
+        say(answer(&plan, false, &(published + &doubts + "Nothing was changed: --dry-run.\n")));
         return Ok(());
     }
-    if plan.deletions() > 0 && !permission.yes {
-        say(answer(&plan, false, ""));
-        bail!(
-            "{} objects would be deleted, and nothing was changed; check the lines with -, and confirm with --yes",
-            plan.deletions()
-        );
+    if plan.deletions() > 0 {
+        let number = counted(plan.deletions() as u64, "object");
+        consequences.push(format!("The lines with - delete {number}, with their passwords and cached images."));
     }
+    if !consequences.is_empty() && !consent.yes {
+        say(answer(&plan, false, ""));
+    }
+    consent.ask(consequences)?;
     execute(api, &desired, &actual, &plan).await?;
     let mut last = rules::doubts(api, &desired.rules, &actual).await + "Done.\n";
     if plan.creates_registries() {

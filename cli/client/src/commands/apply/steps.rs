@@ -11,9 +11,6 @@ pub(crate) struct Permission {
     /// Delete objects that the file does not contain, in the groups that it names
     #[arg(long)]
     pub(crate) prune: bool,
-    /// Confirm the deletions of --prune
-    #[arg(long, requires = "prune")]
-    pub(crate) yes: bool,
     /// Send all passwords that the file names
     #[arg(long)]
     pub(crate) rotate_passwords: bool,

@@ -1,5 +1,7 @@
 //! `roadstead cache`: lists, fills, verifies and deletes cached images.
 
+pub(crate) mod backup;
+mod cleanup;
 mod entries;
 mod maintenance;
 
@@ -7,6 +9,7 @@ use roadstead_api::{GroupName, STORAGE_USES_MAX, Storage, StorageGrouping, Stora
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
 
+use crate::consent::Consent;
 use crate::error::Result;
 use crate::names::{NamedColumn, Names};
 use crate::output::{CommandOutput, cell, optional, rows, size, time};
@@ -25,6 +28,8 @@ pub enum Command {
         #[arg(long)]
         group: Option<GroupName>,
     },
+    /// Show or change after how many days unused images are deleted
+    Cleanup(cleanup::Flags),
     /// Delete what nothing refers to
     Gc {
         /// Only show what would be deleted
@@ -34,14 +39,18 @@ pub enum Command {
     /// Verify all stored objects, and fetch missing and damaged ones again
     Scrub,
     /// Take over an object store that belongs to another cluster, and let its images and backups be deleted
-    TakeOver,
+    TakeOver(Consent),
 }
 
 pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Result<()> {
     say(match command {
         Command::Gc { dry_run } => maintenance::collect_garbage(api, dry_run).await?,
         Command::Scrub => return maintenance::scrub(api, say).await,
-        Command::TakeOver => {
+        Command::Cleanup(flags) => cleanup::run(api, flags).await?,
+        Command::TakeOver(consent) => {
+            consent.ask([
+                "If another cluster owns the object store, its images and backups will be deleted.".to_owned()
+            ])?;
             api.call("take over the object store", v1::TAKE_OVER_STORAGE).await?;
             let text = "The object store belongs to this cluster. Images of a former owner are deleted within two days, and its backups as new \
                         ones are written.\n";

@@ -1,5 +1,6 @@
 //! `roadstead doctor`: checks a server, and whether the container clients of this machine pull through it.
 
+mod hazards;
 mod mirror_hosts;
 mod pull;
 
@@ -8,7 +9,7 @@ use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
-use roadstead_api::{Backups, Expiry, FullRegistry, FullUpstream, Role, v1};
+use roadstead_api::{Backups, Expiry, FullRegistry, FullUpstream, Region, Role, v1};
 use roadstead_cli_common::api::{Api, Readiness};
 use roadstead_cli_common::dependency_confusion::{self, OrderedUpstream};
 use roadstead_cli_common::exit::sentence;
@@ -126,6 +127,8 @@ pub async fn run(
                 let linked = all.iter().filter(|upstream| registry.link_to(upstream.id()).is_some());
                 upstreams = linked.filter_map(FullUpstream::naming).collect();
                 checks.extend(upstream_checks(&all, registry, flags.registry.is_none(), &names));
+                checks.extend(hazards::published_accounts(api, &all).await);
+                checks.extend(hazards::endless_pins(api, registry.group()).await);
                 checks.extend(mirror_hosts::patterns(&upstreams));
                 checks.extend(mirror_hosts::rules_without_upstream(api, registry.group(), &all).await);
             }
@@ -193,7 +196,14 @@ async fn server(api: &Api, name: Option<&str>, checks: &mut Vec<Check>) -> Resul
     let caller = api.call("check the token", v1::WHOAMI).await.map_err(|error| Check::failed("token", &error))?;
     checks.push(Check::new("token", Passed, format!("`{}` has the role {}", cell(&caller.name), caller.role)));
     if caller.role == Role::Admin {
-        checks.push(backups(api).await);
+        match api.call("check the backups", v1::SHOW_CLUSTER).await {
+            Ok(cluster) => {
+                let region = cluster.into_value().regions.into_iter().next().unwrap_or_default();
+                checks.extend(hazards::unlimited_store(&region));
+                checks.push(backups(region));
+            }
+            Err(error) => checks.push(Check::failed("backup", &error)),
+        }
     }
 
     // An error is ignored here. If groups and registries cannot be listed, the registry check below fails too and
@@ -211,11 +221,7 @@ async fn server(api: &Api, name: Option<&str>, checks: &mut Vec<Check>) -> Resul
 
 /// Checks that the metadata has a recent backup. In a cluster with several regions, this covers only the region of the
 /// responding server.
-async fn backups(api: &Api) -> Check {
-    let region = match api.call("check the backups", v1::SHOW_CLUSTER).await {
-        Ok(cluster) => cluster.into_value().regions.into_iter().next().unwrap_or_default(),
-        Err(error) => return Check::failed("backup", &error),
-    };
+fn backups(region: Region) -> Check {
     let Some(Backups { newest_at, is_overdue }) = region.backups else {
         return Check::new("backup", Info, "backups are turned off: `backup_interval` is 0s");
     };
@@ -223,9 +229,11 @@ async fn backups(api: &Api) -> Check {
     match (newest, is_overdue) {
         _ if region.has_other_owner => Check::new("backup", Failed, "none is written to the store of another cluster"),
         (Some(newest), false) => Check::new("backup", Passed, newest),
-        (None, false) => {
-            Check::new("backup", Info, "there is none yet: the first one is written a minute after the start")
-        }
+        (None, false) => Check::new(
+            "backup",
+            Info,
+            "there is none yet: the first is written a minute after the start, or by `roadstead backup`",
+        ),
         (newest, true) => {
             let newest = newest.unwrap_or_else(|| "there is no backup of the metadata".to_owned());
             Check::new("backup", Failed, format!("{newest}; the logs of the gateways say why no new one is written"))
@@ -294,7 +302,7 @@ fn client(
 ) -> Check {
     if runtime == Runtime::Docker && leads.is_ok() && mirror.is_some_and(|mirror| mirror.needs_token) {
         let says = format!(
-            "it sends no credentials to a mirror, and pulls need a token: use names such as {}/library/alpine after `roadstead login`",
+            "it sends no token of Roadstead to a mirror, and pulls need a token: use names such as {}/library/alpine after `roadstead login`",
             address.prefix()
         );
         return Check::new(runtime.name(), Info, says);

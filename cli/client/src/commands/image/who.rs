@@ -7,6 +7,7 @@ use roadstead_cli_common::api::Api;
 use roadstead_proto::text::{count, short_id};
 use serde_json::json;
 
+use crate::commands::usage;
 use crate::error::Result;
 use crate::find::ImageNames;
 use crate::output::{Column, CommandOutput, cell, joined, rows, time};
@@ -17,11 +18,11 @@ pub struct Filter {
     /// Only the pulls of this team
     #[arg(long)]
     team: Option<String>,
-    /// Only pulls since this day or time in UTC, such as 2027-01-15 [default: 90 days ago]
-    #[arg(long, value_name = "DATE")]
+    /// The start: a date such as 2026-11-01, a time in UTC, or a duration before now [default: 90d]
+    #[arg(long, value_name = "TIME", value_parser = usage::time)]
     from: Option<String>,
-    /// Only pulls until this day or time
-    #[arg(long, value_name = "DATE")]
+    /// The end, in the same forms
+    #[arg(long, value_name = "TIME", value_parser = usage::time)]
     to: Option<String>,
 }
 

@@ -14,6 +14,8 @@ use roadstead_proto::configuration::rule as domain;
 use roadstead_proto::text::Note;
 use roadstead_proto::text::count;
 
+use super::usage::days_since;
+use crate::consent::Consent;
 use crate::error::{InputError, Result};
 use crate::find::{self, Named as _};
 use crate::output::{CommandOutput, INCOMPLETE, cell, image, table, time};
@@ -82,8 +84,8 @@ pub enum Command {
         upstream: Option<String>,
         /// The rule, such as 'deny python for shop'
         rule: domain::Rule,
-        /// How many days to cover, up to today
-        #[arg(long, value_name = "NUMBER", default_value_t = TRIAL_DAYS, value_parser = clap::value_parser!(u32).range(1..))]
+        /// The first day: a date such as 2026-11-01, or a duration before now
+        #[arg(long = "from", value_name = "TIME", default_value = "28d", value_parser = days_since)]
         days: u32,
         /// Most lines to list
         #[arg(long, value_name = "NUMBER", default_value_t = 20)]
@@ -101,9 +103,8 @@ pub struct Fields {
     /// The image that a warning or a refusal recommends
     #[arg(long, value_name = "IMAGE")]
     instead: Option<Note>,
-    /// Add the rule despite doubts, such as a missing replacement or images in use that it would refuse
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    consent: Consent,
     #[command(flatten)]
     scope: Scope,
 }
@@ -172,14 +173,9 @@ impl<'a> Group<'a> {
     }
 
     /// Adds a rule, in place of `edited` if that is given.
-    async fn add(&self, rule: domain::Rule, edited: Option<&domain::Rule>, yes: bool) -> Result {
+    async fn add(&self, rule: domain::Rule, edited: Option<&domain::Rule>, consent: Consent) -> Result {
         let (rule, trial) = self.try_rule(rule, TRIAL_DAYS).await?;
-        if !yes && !trial.doubts.is_empty() {
-            bail!(
-                "the rule was not added. {} Correct the rule, or confirm it with --yes",
-                cell(trial.doubts.join(" "))
-            );
-        }
+        consent.ask(trial.doubts.clone())?;
         let remove = Vec::from_iter(edited.map(ToString::to_string));
         let displaced = Rule::displaced(&self.rules, &rule).map(ToString::to_string);
         let former: BTreeSet<_> = remove.iter().chain(&displaced).map(cell).collect();
@@ -199,11 +195,11 @@ pub async fn run(api: &Api, command: Command) -> Result {
             let group = Group::load(api, scope).await?;
             CommandOutput::new(list(&group.rules, group.registry.as_deref()), group.rules.into_json())
         }
-        Command::Add { rule, fields: Fields { reason, instead, yes, scope } } => {
+        Command::Add { rule, fields: Fields { reason, instead, consent, scope } } => {
             let rule = domain::Rule { reason, instead: rule.instead.or(instead), ..rule };
-            Group::load(api, scope).await?.add(rule, None, yes).await?
+            Group::load(api, scope).await?.add(rule, None, consent).await?
         }
-        Command::Edit { rule, new, replace, fields: Fields { reason, instead, yes, scope } } => {
+        Command::Edit { rule, new, replace, fields: Fields { reason, instead, consent, scope } } => {
             let group = Group::load(api, scope).await?;
             let old = group.find(&rule).await?;
             let mut rule = new.clone().unwrap_or_else(|| old.clone());
@@ -218,7 +214,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
                 rule.instead.as_ref().context("the rule recommends no image; name the replacement with --instead")?;
                 rule.effect = domain::Effect::Replace;
             }
-            group.add(rule, Some(&old), yes).await?
+            group.add(rule, Some(&old), consent).await?
         }
         Command::Remove { rule, scope } => {
             let group = Group::load(api, scope).await?;

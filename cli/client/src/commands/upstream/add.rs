@@ -3,8 +3,8 @@
 
 use anyhow::{Context as _, bail};
 use roadstead_api::{
-    ConnectionTest, DUPLICATE_UPSTREAM, FullUpstream, KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec, pulls_changed_by,
-    v1, v4,
+    ConnectionTest, DUPLICATE_UPSTREAM, FullUpstream, KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec, publication,
+    pulls_changed_by, v1, v4,
 };
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::configuration::upstream::AuthMethod;
@@ -12,7 +12,8 @@ use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::text::shell_word;
 
 use super::lookup_order;
-use crate::error::{ClientError, InputError, Result};
+use crate::consent::Consent;
+use crate::error::{InputError, Result};
 use crate::find::{Named as _, find, identify};
 use crate::output::cell;
 
@@ -61,13 +62,13 @@ pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, InputEr
         });
     let file = fields.auth.auth_file.as_ref().map(|_| AuthMethod::File);
     fields.auth.auth = fields.auth.auth.or(file.or(cloud).map(Into::into));
+    if let Some(known) = known.filter(|known| known.is_cloud() && fields.auth.auth.is_none() && !fields.has_account()) {
+        return Err(InputError::Invalid(format!(
+            "the URL is not one of {}, such as {}; correct it, or choose another name for an upstream without a sign-in",
+            known.label, known.url
+        )));
+    }
     Ok(fields.with_default_host_only())
-}
-
-/// The checks that the user has waived.
-pub(super) struct Consent {
-    pub(super) no_test: bool,
-    pub(super) yes: bool,
 }
 
 /// Runs `roadstead upstream add`. Returns the new or reused upstream, and notes for the user to print below it.
@@ -75,17 +76,21 @@ pub(super) async fn run(
     api: &Api,
     registry: Option<&str>,
     fields: &UpstreamSpec,
-    Consent { no_test, yes }: Consent,
+    no_test: bool,
+    consent: Consent,
 ) -> Result<(Received<FullUpstream>, String)> {
     let registry = crate::find::registry(api, registry).await?;
     let group = registry.common.group_id;
     let all = api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await?;
     let new = fields.naming();
-    // `--owns` says itself which pulls change.
-    let unconfirmed =
-        new.as_ref().filter(|new| !yes && new.owns.patterns().is_empty() && fields.duplicate_in(&all, group).is_none());
-    if let Some(change) = unconfirmed.and_then(|new| pulls_changed_by(new, &registry, &all)) {
-        bail!(ClientError::ChangesPulls(cell(change)));
+    if fields.duplicate_in(&all, group).is_none() {
+        // `--owns` says itself which pulls change.
+        let unconfirmed = new.as_ref().filter(|new| new.owns.patterns().is_empty());
+        let change =
+            unconfirmed.and_then(|new| pulls_changed_by(new, &registry, &all)).map(lookup_order::changes_pulls);
+        let name = fields.common.name.as_deref().unwrap_or_default();
+        let published = (registry.is_public && fields.has_account()).then(|| publication(registry.name(), name));
+        consent.ask(change.into_iter().chain(published))?;
     }
     let by_host = new.filter(|new| new.needs_host()).map(|new| {
         let host = new.namespaces().next().map(|host| host.without_port().to_owned()).unwrap_or_default();
@@ -111,13 +116,7 @@ pub(super) async fn run(
             created => {
                 let created = created?;
                 let tested = test_password(api, &created, no_test).await?;
-                let exposure = (!registry.needs_token && created.account().is_some()).then(|| {
-                    format!(
-                        "\nWarning: registry `{}` needs no token, so its clients can pull all that this account can read.\n",
-                        cell(registry.name())
-                    )
-                });
-                return Ok((created, by_host.unwrap_or_default() + &exposure.unwrap_or_default() + &tested));
+                return Ok((created, by_host.unwrap_or_default() + &tested));
             }
         }
     };
@@ -133,7 +132,7 @@ pub(super) async fn run(
         );
     }
     if registry.link_to(existing.id()).is_none() {
-        lookup_order::add(api, &id, Some(&registry.id().to_string()), false, yes).await?;
+        lookup_order::add(api, &id, Some(&registry.id().to_string()), false, consent).await?;
     }
     Ok((
         find(api, &id).await?,

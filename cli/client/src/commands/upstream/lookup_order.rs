@@ -1,6 +1,5 @@
 //! Adds, removes and moves upstreams in a registry's lookup order: the order in which a pull tries them.
 
-use anyhow::bail;
 use roadstead_api::{
     FullRegistry, FullUpstream, Link, LinkFields, LinkPosition, SharedLinkFields, UpstreamOfRegistry, pulls_changed_by,
     v1, v4,
@@ -9,26 +8,32 @@ use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::text::{abbreviated, shell_word};
 use serde_json::{Value, json};
 
+use crate::consent::Consent;
 use crate::error::{ClientError, Result};
 use crate::find::{Identified, Named as _, find, identify};
 use crate::names::{self, NamedColumn, Names};
 use crate::output::{CommandOutput, cell, optional, rows};
 use crate::upstream_failure;
 
+/// The sentence for a confirmation, from a result of [`pulls_changed_by`].
+pub(super) fn changes_pulls(change: String) -> String {
+    format!("With this upstream, {change}. --host-only or --owns would limit it.")
+}
+
 /// Adds an upstream to a registry, as the last one.
-#[expect(clippy::fn_params_excessive_bools, reason = "two flags of the command")]
 pub(super) async fn add(
     api: &Api,
     upstream: &str,
     registry: Option<&str>,
     open_shared_upstreams: bool,
-    yes: bool,
+    consent: Consent,
 ) -> Result {
     let (upstream, registry, before) = selected(api, upstream, registry).await?;
     let all = names::all::<FullUpstream>(api).await?;
-    let new = all.iter().find(|one| one.id() == upstream.id && before.link_to(upstream.id).is_none() && !yes);
-    if let Some(change) = new.and_then(|new| pulls_changed_by(&new.naming()?, &before, &all)) {
-        bail!(ClientError::ChangesPulls(cell(change)));
+    if let Some(new) = all.iter().find(|one| one.id() == upstream.id && before.link_to(upstream.id).is_none()) {
+        let change = new.naming().and_then(|new| pulls_changed_by(&new, &before, &all)).map(changes_pulls);
+        let published = before.published_by_linking(new).filter(|_| !open_shared_upstreams);
+        consent.ask(change.into_iter().chain(published))?;
     }
     let action = format!("add upstream {upstream} to registry {registry}");
     let common = LinkFields { registry_id: registry.id, upstream_id: upstream.id };

@@ -2,6 +2,7 @@
 
 mod add;
 mod columns;
+mod consequences;
 mod flags;
 mod lookup_order;
 mod rules;
@@ -16,8 +17,10 @@ use roadstead_proto::text::shell_word;
 use serde_json::json;
 
 use self::columns::{COLUMNS, LIST_COLUMNS};
+pub(super) use self::consequences::cache_is_lost;
 use self::flags::{PasswordArguments, Settings, connection, connection_update};
 pub(super) use self::lookup_order::in_lookup_order;
+use crate::consent::Consent;
 use crate::error::{InputError, Result};
 use crate::find::{Named as _, find, identify, number};
 use crate::names::Names;
@@ -25,7 +28,7 @@ use crate::output::{CommandOutput, cell, rows, table};
 use crate::shared_upstreams::own_upstream;
 use crate::upstream_failure;
 use roadstead_cli_common::api::{Api, Received};
-use roadstead_cli_common::connection::{ServerAccess, URL_VARIABLE, server_url};
+use roadstead_cli_common::connection::{ServerAccess, TOKEN_VARIABLE, URL_VARIABLE, server_url};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -56,9 +59,8 @@ pub enum Command {
         /// Add it without testing its password
         #[arg(long)]
         no_test: bool,
-        /// Confirm that pulls which work today may get other images
-        #[arg(long)]
-        yes: bool,
+        #[command(flatten)]
+        consent: Consent,
         #[command(flatten)]
         sign_in: PasswordArguments,
         #[command(flatten)]
@@ -83,16 +85,22 @@ pub enum Command {
         sign_in: PasswordArguments,
         #[command(flatten)]
         settings: Settings,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Delete an upstream and its cache
     Delete {
         /// Its number or name
         upstream: String,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Delete the cache of an upstream
     Purge {
         /// Its number or name
         upstream: String,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Test the connection to an upstream, with the stored settings or with others
     Test {
@@ -114,9 +122,8 @@ pub enum Command {
         /// Share it although the registry allows anonymous pulls: clients without a token can then pull its images
         #[arg(long)]
         open_shared_upstreams: bool,
-        /// Confirm that pulls which work today may get other images
-        #[arg(long)]
-        yes: bool,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Remove an upstream from a registry, but keep it
     Unlink {
@@ -163,15 +170,16 @@ pub fn check_url_flag(
         Command::Update { upstream_url: None, .. } | Command::Test { upstream_url: None, .. } => "with --upstream-url",
         _ => return Ok(()),
     };
-    let has_server = variable(URL_VARIABLE).is_some_and(|value| !value.is_empty());
+    let has_token =
+        [URL_VARIABLE, TOKEN_VARIABLE].iter().any(|name| variable(name).is_some_and(|value| !value.is_empty()));
     // If `--token-file` is given too, `--url` deliberately selects another Roadstead server, and is accepted.
-    if has_server
+    if has_token
         && access.token_file.is_none()
         && server_url(access.url.as_deref(), variable)? != server_url(None, variable)?
     {
         bail!(InputError::Invalid(format!(
             "--url is the address of Roadstead, and differs from ROADSTEAD_URL; give the URL of an upstream \
-             {remedy}, or change ROADSTEAD_URL"
+             {remedy}, or set ROADSTEAD_URL"
         )));
     }
     Ok(())
@@ -207,45 +215,48 @@ pub async fn run(
             tables += &table(&["COUNTERPARTS"], upstream.counterparts.iter().map(|one| vec![cell(one)]), usize::MAX);
             shown(api, upstream).await?.and(&tables)
         }
-        Command::Delete { upstream } => {
+        Command::Delete { upstream, consent } => {
             let upstream = own_upstream(api, &upstream).await?;
+            consent.ask(consequences::of_deletion(api, &upstream).await?)?;
             api.call(format!("delete upstream {upstream}"), v4::DELETE_UPSTREAM.id(upstream.id)).await?;
             CommandOutput::new(format!("Deleted upstream {upstream}.\n"), json!({"deleted": upstream.id}))
         }
-        Command::Purge { upstream } => {
+        Command::Purge { upstream, consent } => {
             let upstream = own_upstream(api, &upstream).await?;
+            consent.ask([cache_is_lost(&upstream.name)])?;
             api.call(format!("purge upstream {upstream}"), v4::PURGE_UPSTREAM.id(upstream.id)).await?;
             CommandOutput::new(format!("Deleted the cache of upstream {upstream}.\n"), json!({"purged": upstream.id}))
         }
-        Command::Link { upstream, registry, open_shared_upstreams, yes } => {
-            lookup_order::add(api, &upstream, registry.as_deref(), open_shared_upstreams, yes).await?
+        Command::Link { upstream, registry, open_shared_upstreams, consent } => {
+            lookup_order::add(api, &upstream, registry.as_deref(), open_shared_upstreams, consent).await?
         }
         Command::Unlink { upstream, registry } => lookup_order::remove(api, &upstream, registry.as_deref()).await?,
         Command::Move { upstream, position, registry } => {
             lookup_order::move_to(api, &upstream, position, registry.as_deref()).await?
         }
-        Command::Add { name, upstream_url, registry, rules, no_test, yes, sign_in, settings } => {
+        Command::Add { name, upstream_url, registry, rules, no_test, consent, sign_in, settings } => {
             let connection = connection(upstream_url, sign_in, variable)?;
             let rules = rules::parse(&rules)?;
             let fields = UpstreamSpec { rules: Some(rules), ..settings.fields(Some(name), connection)? };
             let fields = add::complete(fields)?;
-            let (created, note) = add::run(api, registry.as_deref(), &fields, add::Consent { no_test, yes }).await?;
+            let (created, note) = add::run(api, registry.as_deref(), &fields, no_test, consent).await?;
             shown(api, created).await?.and(&note)
         }
-        Command::Update { upstream, name, upstream_url, sign_in, settings } => {
+        Command::Update { upstream, name, upstream_url, sign_in, settings, consent } => {
             let mut fields = settings.fields(name, connection_update(upstream_url, sign_in, variable)?)?;
             if fields == UpstreamSpec::default() {
                 bail!(InputError::NoChange("upstream update"));
             }
             let upstream = own_upstream(api, &upstream).await?;
+            let stored: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
             let credentials = &mut fields.common.connection;
             if credentials.password.is_some() && credentials.username.is_none() {
-                let stored: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
                 let Some(username) = &stored.common.username else {
                     bail!("upstream {upstream} has no user name, which the password needs; set it with --username");
                 };
                 credentials.username = Some(username.clone());
             }
+            consent.ask(consequences::of_update(api, &stored, &fields).await?)?;
             let request = v1::UPDATE_UPSTREAM.id(upstream.id).fields(&fields);
             let changed = api.call(format!("change upstream {upstream}"), request).await?;
             let reason = match (&changed.failure, &fields.common.connection.password) {

@@ -11,6 +11,8 @@ use roadstead_api::{
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
 use roadstead_cli_common::text_forms::DurationText;
+use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::time::DAY;
 use serde::de::DeserializeOwned;
 
 use crate::error::Result;
@@ -63,7 +65,7 @@ impl FilterFlags {
 }
 
 /// Parses the value of `--from` or `--to`. A duration such as `7d` is converted to the time that long ago.
-fn time(text: &str) -> Result<String, &'static str> {
+pub(super) fn time(text: &str) -> Result<String, &'static str> {
     match text.parse() {
         Ok(DurationText(ago)) => {
             let start = SystemTime::now().checked_sub(ago).unwrap_or(UNIX_EPOCH).max(UNIX_EPOCH);
@@ -72,6 +74,15 @@ fn time(text: &str) -> Result<String, &'static str> {
         Err(_) if Time::parse(text).is_some() => Ok(text.to_owned()),
         Err(_) => Err("write a date such as 2026-11-01, a time such as 2026-11-01T08:00:00Z, or a duration such as 7d"),
     }
+}
+
+/// Parses the same forms as [`time`], and returns how many days, including today, are needed to reach back that far.
+pub(super) fn days_since(text: &str) -> Result<u32, &'static str> {
+    let ago = match text.parse() {
+        Ok(DurationText(ago)) => ago,
+        Err(_) => Time::parse(&time(text)?).map(|start| SystemClock.now().since(start)).unwrap_or_default(),
+    };
+    u32::try_from(ago.as_secs().div_ceil(DAY.as_secs())).ok().filter(|days| *days > 0).ok_or("it must be in the past")
 }
 
 pub async fn run(api: &Api, command: Command) -> Result {

@@ -1,6 +1,7 @@
 //! The handlers for claim rules. Such a rule accepts a provider's ID tokens if they have certain claims, and assigns
 //! them a group and a role.
 
+use roadstead_api::GITHUB_ISSUER;
 use roadstead_api::{ClaimRule, ClaimRuleSpec, v1};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::identity_provider::ClaimRuleSettings;
@@ -53,8 +54,14 @@ async fn put(call: &Call, id: Option<ClaimRuleId>, fields: &ClaimRuleSpec) -> Re
         find(&configuration, id.0)?;
     }
     let provider = configuration.identity_providers.iter().find(|provider| provider.id.0 == fields.provider_id);
+    let provider = provider.ok_or(ApiError::NotFound)?;
+    if provider.settings.issuer.as_str().trim_end_matches('/') == GITHUB_ISSUER && !fields.names_a_github_owner() {
+        let problem =
+            "must name your organisation, as in repository=octo-org/*, because any GitHub account can get such a token";
+        return Err(ApiError::field("claims", problem));
+    }
     let settings = ClaimRuleSettings {
-        provider: provider.ok_or(ApiError::NotFound)?.id,
+        provider: provider.id,
         group: find_group(&configuration, &fields.group_id)?.id,
         claims: fields.parsed_claims()?,
         role: fields.role.into(),

@@ -1,13 +1,15 @@
 //! The handlers for an admin's maintenance of the object store: garbage collection, a scrub (verification of all
-//! objects), and taking over another cluster's store.
+//! objects), a backup, and taking over another cluster's store.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_api::{DamagedObject, Garbage, GarbageFields, Scrub, v1};
+use roadstead_api::{Backup, DamagedObject, Garbage, GarbageFields, Scrub, v1};
 use roadstead_proto::metadata::MetaError;
+use roadstead_upkeep::backups::BackupError;
 use roadstead_upkeep::store_space::{ListedObjects, OwnerError, ScrubError};
 
-use crate::audited_changes::taken_over;
+use crate::audited_changes::{backed_up, taken_over};
 use crate::call::MaintenanceCall;
 use crate::error::ApiError;
 use crate::progress::{self, Progress};
@@ -27,7 +29,27 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::with(v1::COLLECT_GARBAGE, collect_garbage),
         Route::new(v1::SCRUB, scrub),
         Route::new(v1::TAKE_OVER_STORAGE, take_over),
+        Route::new(v1::CREATE_BACKUP, back_up),
     ]
+}
+
+async fn back_up(call: MaintenanceCall) -> Result<Reply, ApiError> {
+    let backups = Arc::clone(&call.services.backups);
+    // The backup is finished even if the caller stops waiting.
+    let (name, bytes) = match tokio::spawn(async move { backups.renew().await }).await.map_err(ApiError::internal)? {
+        Ok(written) => written,
+        Err(BackupError::Metadata(error) | BackupError::Owner(OwnerError::Metadata(error))) => return Err(error.into()),
+        Err(BackupError::Owner(OwnerError::Other { .. })) => {
+            return Err(ApiError::Unavailable("the object store belongs to another cluster; see `roadstead doctor`"));
+        }
+        Err(error) => {
+            tracing::warn!(error = &error as &dyn std::error::Error, "the backup of the metadata failed");
+            return Err(ApiError::Unavailable("the backup could not be stored; the gateway's log says why"));
+        }
+    };
+    let name = name.to_string();
+    call.record(backed_up(&name), "ok".to_owned()).await;
+    Reply::json(&Backup { name, bytes: bytes as u64 })
 }
 
 async fn take_over(call: MaintenanceCall) -> Result<Reply, ApiError> {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use roadstead_access::authorization;
 use roadstead_api::{FullRegistry, FullRegistryFields, GroupQuery, RegistryUpstream, UpstreamOrder, v1};
+use roadstead_base::config::AnonymousPull;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::prefix::Prefix;
 use roadstead_proto::configuration::registry::{Registry, UpstreamId};
@@ -31,6 +32,7 @@ fn full(call: &SettingsCall, configuration: &Configuration, registry: &Registry)
         common: registry.into(),
         anonymous_pull: registry.anonymous_pull,
         needs_token: !authorization::is_open(registry, call.common.anonymous_pull.is_possible()),
+        is_public: authorization::is_open(registry, call.common.anonymous_pull == AnonymousPull::On),
         registry_upstreams: RegistryUpstream::list(configuration, registry.id),
         pull_prefix: registry.pull_prefix(),
         prefix: registry.chosen_prefix.as_ref().map(Prefix::to_string),

@@ -104,7 +104,8 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
     }
     let name = explained.requested();
     let measured = details.tags.iter().take(if visit.query.has("tags") { 0 } else { TAGS_SHOWN });
-    let contents = join_all(measured.map(|tag| content(&visit, id, split_reference(&name).0, tag))).await;
+    let served = measured.map(|tag| served_digest(&explained, tag));
+    let contents = join_all(served.map(|digest| content(&visit, id, split_reference(&name).0, digest))).await;
     let of_group = registries.iter().filter(|other| other.common.group_id == registry.common.group_id);
     let page = ImagePage {
         visit: &visit,
@@ -125,11 +126,23 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
 }
 
 /// The size and the platforms of a tag. `None` if its layers are not stored, or if rules deny the repository.
-async fn content(visit: &Visit, registry_id: u64, repository: &str, tag: &ImageTag) -> Option<(String, String)> {
+async fn content(visit: &Visit, registry_id: u64, repository: &str, digest: &str) -> Option<(String, String)> {
     // The query names the digest and not the tag, because a rule, such as a pin, may map the tag to a different image.
-    let query = ExplanationQuery { registry_id, image: with_reference(repository, &tag.digest), team: None };
+    let query = ExplanationQuery { registry_id, image: with_reference(repository, digest), team: None };
     let explained = visit.api.call(v1::EXPLAIN.fields(&query)).await.ok()?;
     forecast::size_and_platforms(&explained).map(|(size, platforms)| (size.replace(' ', "\u{a0}"), platforms))
+}
+
+fn is_explained(explained: &Explanation, tag: &ImageTag) -> bool {
+    explained.by_rules.replaces.is_none()
+        && tag.tag == explained.reference
+        && explained.answered_by.is_none_or(|id| id == tag.upstream_id)
+}
+
+/// The digest that a pull of `tag` gets. It differs from the upstream's digest if a rule pins the tag or delays its
+/// updates.
+fn served_digest<'a>(explained: &'a Explanation, tag: &'a ImageTag) -> &'a str {
+    explained.digest.as_deref().filter(|_| is_explained(explained, tag)).unwrap_or(&tag.digest)
 }
 
 /// Chooses the registry for which the image is shown: the one in the URL's query, or else one that has cached the
@@ -211,10 +224,13 @@ impl ImagePage<'_> {
         self.may_change() && !forecast::is_denied(explained) && !is_stored
     }
 
+    /// The same request as a download: it looks the tag up whatever its TTL is.
+    fn offers_check(&self) -> bool {
+        self.may_change() && !forecast::is_denied(self.explained) && !self.explained.reference.contains(':')
+    }
+
     fn is_shown(&self, tag: &ImageTag) -> bool {
-        self.explained.by_rules.replaces.is_none()
-            && tag.tag == self.explained.reference
-            && self.explained.answered_by.is_none_or(|id| id == tag.upstream_id)
+        is_explained(self.explained, tag)
     }
 
     /// The rules that refuse or replace this image for some teams. They are listed separately, because the page's
@@ -230,12 +246,6 @@ impl ImagePage<'_> {
             rules.denying_or_replacing(tag.as_ref()).map(|_| rule.to_string())
         };
         self.rules.iter().filter_map(text_if_matching).collect()
-    }
-
-    /// The digest that a pull of `tag` gets. It differs from the upstream's digest if a rule pins the tag or delays its
-    /// updates.
-    fn served_digest<'b>(&'b self, tag: &'b ImageTag) -> &'b str {
-        self.explained.digest.as_deref().filter(|_| self.is_shown(tag)).unwrap_or(&tag.digest)
     }
 
     fn counterpart(&self) -> Option<ImageName> {

@@ -1,9 +1,9 @@
-//! The maintenance page. It shows the signing keys and secret keys, and has buttons that verify the object store or
-//! collect its garbage.
+//! The maintenance page. It shows the last backup, the signing keys and the secret keys, and has buttons that back up
+//! the metadata, verify the object store, or collect its garbage.
 
 use askama::Template;
 use axum::extract::Path;
-use roadstead_api::{Resealed, Secrets, SigningKey, v1};
+use roadstead_api::{Backups, Resealed, Secrets, SigningKey, v1};
 
 use super::frame::{Headline, MAINTENANCE};
 use crate::components::{Pager, Question, Sign, State, Unavailable};
@@ -16,6 +16,8 @@ use crate::visit::Visit;
 struct MaintenancePage<'a> {
     visit: &'a Visit,
     headline: Headline,
+    /// `None` if they are turned off.
+    backups: Result<Option<Backups>>,
     secrets: Secrets,
     keys: Result<Vec<SigningKey>>,
     rows: Pager,
@@ -26,7 +28,9 @@ pub async fn show(visit: Visit) -> Result {
     let keys = visit.api.call(v1::LIST_SIGNING_KEYS).await;
     let keys = keys.map(|keys| keys.into_iter().rev().collect::<Vec<_>>());
     let rows = Pager::page(MAINTENANCE.path, &visit.query, "keys", keys.as_ref().map_or(0, Vec::len));
-    MAINTENANCE.page(&visit, &MaintenancePage { visit: &visit, headline: headline(&secrets), secrets, keys, rows })
+    let backups = visit.api.call(v1::SHOW_CLUSTER).await.map(|cluster| cluster.regions.into_iter().next()?.backups);
+    MAINTENANCE
+        .page(&visit, &MaintenancePage { visit: &visit, headline: headline(&secrets), backups, secrets, keys, rows })
 }
 
 fn under_other_keys(secrets: &Secrets) -> u64 {
@@ -43,6 +47,11 @@ fn headline(secrets: &Secrets) -> Headline {
         1 => Headline::new("1 secret is still encrypted with another key.", advice.replace("them", "it")),
         count => Headline::new(format!("{} are still encrypted with another key.", counted(count, "secret")), advice),
     }
+}
+
+pub async fn back_up(visit: Visit) -> Result {
+    let backup = visit.api.call(v1::CREATE_BACKUP).await?;
+    visit.done(MAINTENANCE.path, format!("The backup {} is written, {}.", backup.name, format::bytes(backup.bytes)))
 }
 
 pub async fn add_key(visit: Visit) -> Result {

@@ -42,6 +42,7 @@ pub fn routes() -> Router {
         .route(MAINTENANCE.path, get(maintenance::show))
         .route("/ui/settings/maintenance/signing-keys", post(maintenance::add_key))
         .route("/ui/settings/maintenance/signing-keys/{id}/retire", post(maintenance::retire_key))
+        .route("/ui/settings/maintenance/backup", post(maintenance::back_up))
         .route("/ui/settings/maintenance/reseal", post(maintenance::reseal))
         .route("/ui/settings/maintenance/gc", post(scrub_and_gc::collect_garbage))
         .route("/ui/settings/maintenance/scrub", post(scrub_and_gc::scrub))

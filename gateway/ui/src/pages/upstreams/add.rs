@@ -3,7 +3,7 @@
 use askama::Template;
 use axum::extract::Path;
 use roadstead_api::{
-    DUPLICATE_UPSTREAM, FullRegistry, GroupName, KNOWN_REGISTRIES, KnownRegistry, pulls_changed_by, v1, v4,
+    DUPLICATE_UPSTREAM, FullRegistry, GroupName, KNOWN_REGISTRIES, KnownRegistry, publication, pulls_changed_by, v1, v4,
 };
 
 use super::connection_test::{TestResult, test_saved};
@@ -83,6 +83,9 @@ pub async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
 async fn create(visit: &Visit, registry: &FullRegistry) -> Result<String> {
     let fields = settings::fields(&visit.form, None)?;
     let registry_id = registry.common.id;
+    let name = visit.form.text("name");
+    let published = (registry.is_public && fields.has_account()).then(|| publication(&registry.common.name, name));
+    settings::check_publication(&visit.form, published)?;
     let all = visit.upstreams().await?;
     // An upstream that owns names says itself which pulls change.
     let new = fields.naming().filter(|new| new.owns.patterns().is_empty() && !visit.form.has("changes_pulls"));
@@ -122,8 +125,11 @@ pub async fn share(visit: Visit, Path(registry_id): Path<u64>) -> Result {
     let upstream_id = visit.form.parsed("upstream_id").ok_or_else(PageError::not_found)?;
     let (new, registry, all) =
         (visit.upstream(upstream_id).await?, visit.registry(registry_id).await?, visit.upstreams().await?);
-    if let Some(change) = new.naming().and_then(|new| pulls_changed_by(&new, &registry, &all)) {
-        let question = Question::new("Add the upstream?", sentence(&change), format!("/ui/registries/{registry_id}"));
+    let change = new.naming().and_then(|new| pulls_changed_by(&new, &registry, &all)).map(|change| sentence(&change));
+    let consequences = Vec::from_iter(change.into_iter().chain(registry.published_by_linking(&new)));
+    if !consequences.is_empty() {
+        let question =
+            Question::new("Add the upstream?", consequences.join(" "), format!("/ui/registries/{registry_id}"));
         if let Some(page) = visit.ask(question.cancel_label("Cancel"))? {
             return Ok(page);
         }

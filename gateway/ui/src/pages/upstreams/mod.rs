@@ -77,6 +77,12 @@ struct UpstreamPage<'a> {
     pull_limit: Option<PullLimitSection>,
 }
 
+impl UpstreamPage<'_> {
+    fn is_public(&self) -> bool {
+        self.registries.iter().any(|(registry, _)| registry.is_public)
+    }
+}
+
 async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
     let upstream = visit.upstream(id).await?;
     let mut form = Form::new(settings::values(&upstream));
@@ -135,10 +141,14 @@ async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
             return render(&visit, &upstream, test.form(form), test).await;
         }
     }
-    let saved = match settings::fields(form, Some(&upstream)) {
-        Ok(fields) => visit.api.call(v1::UPDATE_UPSTREAM.id(id).fields(&fields)).await,
-        Err(error) => Err(error),
+    let save = async {
+        let fields = settings::fields(form, Some(&upstream))?;
+        if fields.changes_account(&upstream) && fields.has_account() {
+            settings::check_publication(form, upstream.published_by_new_account(&visit.registries().await?))?;
+        }
+        visit.api.call(v1::UPDATE_UPSTREAM.id(id).fields(&fields)).await
     };
+    let saved = save.await;
     if saved.is_ok() && action == "force" {
         test_saved(&visit, id).await;
     }

@@ -1,5 +1,7 @@
 //! `roadstead token`: creates, lists and revokes access tokens, and replaces the admin token.
 
+pub(crate) mod sign_in;
+
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
@@ -15,6 +17,7 @@ use roadstead_cli_common::text_forms::DurationText;
 use roadstead_proto::text::shell_word;
 use serde_json::json;
 
+use crate::consent::Consent;
 use crate::error::Result;
 use crate::find::{Named, identify};
 use crate::names::{NamedColumn, Names};
@@ -63,6 +66,8 @@ pub enum Command {
         /// Time until it expires, or `never`
         #[arg(long, value_name = "DURATION", default_value = "90d", value_parser = lifetime)]
         expires_in: Lifetime,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Revoke a token
     #[command(alias = "delete")]
@@ -97,7 +102,9 @@ pub async fn run(api: &Api, command: Command) -> Result {
                 "No tokens; create one with `roadstead token create NAME`.",
             )
         }
-        Command::Create { name, group, role, check, expires_in } => {
+        Command::Create { name, group, role, check, expires_in, consent } => {
+            let is_default = ["default", "1"].contains(&&*group.to_string());
+            consent.ask((role == Role::Admin && !is_default).then(|| admin_of_all(&group)))?;
             let fields = TokenSpec {
                 token: None,
                 name,
@@ -131,6 +138,12 @@ pub async fn run(api: &Api, command: Command) -> Result {
         }
         Command::Rotate { out } => rotate(api, out.as_deref()).await?,
     })
+}
+
+fn admin_of_all(group: &GroupName) -> String {
+    format!(
+        "The role admin gives full control of all groups, not only of `{group}`; a team needs at most the role maintainer."
+    )
 }
 
 async fn rotate(api: &Api, out: Option<&Path>) -> Result {

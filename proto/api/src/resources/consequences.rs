@@ -1,5 +1,5 @@
-//! Decides whether adding an upstream to a registry changes what working pulls get. Commands and forms say so first, and
-//! ask for a confirmation.
+//! Describes the changes that give working pulls other images, or let clients without a token pull with an upstream's
+//! account. Commands and forms say so first, and ask for a confirmation.
 
 use std::net::IpAddr;
 
@@ -7,6 +7,55 @@ use roadstead_proto::configuration::upstream::UpstreamSettings;
 
 use super::registry::FullRegistry;
 use super::upstream::FullUpstream;
+use super::upstream_auth::AuthMethod;
+use super::upstream_spec::UpstreamSpec;
+
+/// The sentence for a registry that needs no token and gets an upstream with an account.
+pub fn publication(registry: &str, upstream: &str) -> String {
+    format!(
+        "Clients of the registry `{registry}` can then pull, without a token, all that the account of `{upstream}` can read."
+    )
+}
+
+impl FullRegistry {
+    /// What is published if this registry begins to allow anonymous pulls. `all` includes its upstreams.
+    pub fn published_by_opening(&self, all: &[FullUpstream]) -> Vec<String> {
+        let is_private =
+            |one: &&FullUpstream| !self.is_public && self.link_to(one.common.id).is_some() && one.account().is_some();
+        all.iter().filter(is_private).map(|one| publication(&self.common.name, &one.common.name)).collect()
+    }
+
+    /// What is published if this registry gets the existing upstream `new`.
+    pub fn published_by_linking(&self, new: &FullUpstream) -> Option<String> {
+        new.account().filter(|_| self.is_public).map(|_| publication(&self.common.name, &new.common.name))
+    }
+}
+
+impl FullUpstream {
+    /// What is published if this upstream gets another account. `all` includes the registries that use it.
+    pub fn published_by_new_account(&self, all: &[FullRegistry]) -> Vec<String> {
+        let public = all.iter().filter(|one| one.is_public && one.link_to(self.common.id).is_some());
+        public.map(|one| publication(&one.common.name, &self.common.name)).collect()
+    }
+}
+
+impl UpstreamSpec {
+    /// Whether these fields name an account, or select the identity of the machine.
+    pub fn has_account(&self) -> bool {
+        self.common.connection.username.as_ref().is_some_and(|name| !name.is_empty())
+            || self.auth.auth.is_some_and(|method| method != AuthMethod::Password)
+    }
+
+    /// Whether an update with these fields gives `stored` another account, or none. A new password alone does not.
+    pub fn changes_account(&self, stored: &FullUpstream) -> bool {
+        let differs = |new: &Option<String>, old: &Option<String>| {
+            new.as_deref().is_some_and(|new| new != old.as_deref().unwrap_or_default())
+        };
+        differs(&self.common.connection.username, &stored.common.username)
+            || differs(&self.auth.auth_as, &stored.auth_as)
+            || self.auth.auth.is_some_and(|method| method != stored.auth)
+    }
+}
 
 /// Describes the pulls that change if `new` becomes the last upstream of `registry`. `None` if it is asked only for
 /// names that fail today. `all` includes the upstreams of the registry.

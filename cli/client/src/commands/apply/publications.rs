@@ -1,0 +1,53 @@
+//! Finds the accounts of upstreams that the file of `roadstead apply` would open to clients without a token.
+
+use roadstead_api::{FullRegistry, FullUpstream, publication};
+
+use super::file::{self, Desired};
+use super::server_state::ServerState;
+use crate::find::Named as _;
+
+/// One sentence for each pair of a registry and an upstream that is not public yet, or gets another account.
+pub(super) fn of(desired: &Desired, actual: &ServerState) -> Vec<String> {
+    let all_are_public = actual.registries.iter().any(|one| one.is_public && !one.anonymous_pull);
+    let declared =
+        desired.registries.iter().map(|one| (Some(one), actual.current_registry(&one.group, &one.name), &*one.name));
+    let is_declared = |one: &FullRegistry| declared.clone().any(|(_, current, _)| current == Some(one));
+    let others = actual.registries.iter().filter(|one| !is_declared(one)).map(|one| (None, Some(one), one.name()));
+    let mut sentences = Vec::new();
+    for (declared, current, name) in declared.clone().chain(others) {
+        let is_anonymous = declared.and_then(|one| one.settings.access.anonymous_pull);
+        if !all_are_public && is_anonymous.or(current.map(|one| one.anonymous_pull)) != Some(true) {
+            continue;
+        }
+        for (group, upstream) in upstreams(declared, current, actual) {
+            let stored =
+                actual.upstreams.iter().find(|one| actual.path(one.group()) == group && one.name() == upstream);
+            let table =
+                desired.upstreams.iter().find(|one| actual.normalized(&one.group) == group && one.name == upstream);
+            let was_public =
+                |stored: &FullUpstream| current.is_some_and(|one| one.is_public && one.link_to(stored.id()).is_some());
+            let is_published = match (table.map(file::Upstream::all_fields), stored) {
+                (Some(new), stored) if stored.is_none_or(|stored| new.changes_account(stored)) => new.has_account(),
+                (_, stored) => stored.is_some_and(|stored| stored.account().is_some() && !was_public(stored)),
+            };
+            sentences.extend(is_published.then(|| publication(name, upstream)));
+        }
+    }
+    sentences
+}
+
+/// The group and the name of each upstream that a registry has once the file is applied.
+fn upstreams<'a>(
+    declared: Option<&'a file::Registry>,
+    current: Option<&FullRegistry>,
+    actual: &'a ServerState,
+) -> Vec<(String, &'a str)> {
+    if let Some(names) = declared.and_then(|one| one.upstreams.as_ref()) {
+        return names.iter().map(|one| (actual.normalized(&one.group), &*one.name)).collect();
+    }
+    let links = current.iter().flat_map(|one| &one.registry_upstreams);
+    links
+        .filter_map(|link| actual.upstream(link.upstream_id))
+        .map(|one| (actual.path(one.group()), one.name()))
+        .collect()
+}

@@ -1,0 +1,43 @@
+//! The checks of `roadstead doctor` for settings that work, but that an operator may regret. They fail no check,
+//! because each may be intended.
+
+use roadstead_api::{Effect, FullRegistry, FullUpstream, GroupName, Region, v1};
+use roadstead_cli_common::api::Api;
+
+use super::Check;
+use super::Outcome::Info;
+use crate::find::Named as _;
+use crate::output::{image, joined};
+
+fn warning(what: &str, text: String) -> Check {
+    Check::new(what, Info, format!("warning: {text}"))
+}
+
+/// Names the upstreams whose account is open to clients without a token, through any registry that the caller sees.
+pub(super) async fn published_accounts(api: &Api, upstreams: &[FullUpstream]) -> Vec<Check> {
+    let Ok(registries) = api.list("list registries", v1::LIST_REGISTRIES.unfiltered()).await else { return Vec::new() };
+    let check = |registry: &FullRegistry| {
+        let linked = upstreams.iter().filter(|one| one.account().is_some() && registry.link_to(one.id()).is_some());
+        let names: Vec<_> = linked.map(|one| format!("`{}`", one.name())).collect();
+        let text = format!(
+            "registry `{}` needs no token, so its clients can pull all that the account of {} can read",
+            registry.name(),
+            joined(&names)
+        );
+        (registry.is_public && !names.is_empty()).then(|| warning("access", text))
+    };
+    registries.iter().filter_map(check).collect()
+}
+
+pub(super) async fn endless_pins(api: &Api, group: u64) -> Option<Check> {
+    let rules = api.call("list the rules", v1::LIST_GROUP_RULES.id(GroupName::Id(group))).await.ok()?;
+    let pins = rules.iter().filter(|rule| rule.effect == Effect::Pin && rule.until.is_none());
+    let names: Vec<_> = pins.map(|rule| image(&rule.image, rule.tag.as_deref())).collect();
+    let text = format!("these tags get no security updates until `roadstead tag unpin`: {}", joined(&names));
+    names.first().map(|_| warning("pins", text))
+}
+
+pub(super) fn unlimited_store(region: &Region) -> Option<Check> {
+    let text = "the bucket grows without a limit; set `storage_budget`";
+    region.limit_bytes.is_none().then(|| warning("storage", text.to_owned()))
+}

@@ -1,0 +1,226 @@
+//! `roadstead sign-in`: lists, adds and removes the rules that admit the tokens of CI systems and identity providers.
+//!
+//! The API keeps identity providers, their claim rules, and the project rules for GitLab's job tokens apart. This command
+//! shows them as one list, and creates a provider with its first rule.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, bail, ensure};
+use roadstead_api::{
+    ClaimRuleSpec, GITHUB_ISSUER, GitLab, GitLabChange, GitLabSpec, GroupName, IdentityProviderKind,
+    IdentityProviderSpec, ProjectRule, Role, v1,
+};
+use roadstead_cli_common::api::Api;
+use roadstead_cli_common::arguments::named;
+use roadstead_cli_common::text_forms::aligned;
+use serde_json::json;
+
+use super::admin_of_all;
+use crate::consent::Consent;
+use crate::error::{InputError, Result};
+use crate::names::Names;
+use crate::output::{CommandOutput, cell, joined};
+
+const ADD_ABOUT: &str = "\
+Admit the jobs, pods or people whose token has certain claims
+
+  roadstead sign-in add gitlab-job 'project=shop/**' --issuer https://gitlab.example.com
+  roadstead sign-in add github 'repository=octo-org/*'
+  roadstead sign-in add kubernetes kubernetes.io.namespace=builds --issuer URL --audience roadstead
+  roadstead sign-in add oidc groups=platform --issuer URL --audience CLIENT_ID --role maintainer
+
+They then use that token as their password.";
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// List who may sign in without a token of Roadstead
+    List,
+    /// Admit the jobs, pods or people whose token has certain claims
+    #[command(long_about = ADD_ABOUT)]
+    Add(Box<Flags>),
+    /// Remove a rule, which also ends the sessions that it has admitted
+    #[command(alias = "delete")]
+    Remove {
+        /// The first column of its line in the list
+        rule: String,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Kind {
+    /// The job token of GitLab CI
+    GitlabJob,
+    /// An ID token of GitLab CI
+    Gitlab,
+    /// The OIDC token of GitHub Actions
+    Github,
+    /// The token of a service account
+    Kubernetes,
+    /// The ID token of any other provider
+    Oidc,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    /// The kind of token
+    #[arg(value_enum)]
+    kind: Kind,
+    /// The claims that it must have; * matches within a path segment, and ** anything
+    #[arg(value_name = "CLAIM=PATTERN", required = true, value_parser = claim)]
+    claims: Vec<(String, String)>,
+    /// The URL of the provider or of GitLab [default for github: that of github.com]
+    #[arg(long, value_name = "URL")]
+    issuer: Option<String>,
+    /// The audience of the ID token [default: the URL of Roadstead]
+    #[arg(long)]
+    audience: Option<String>,
+    /// The name of a new provider, which the sign-in page shows [default: the issuer]
+    #[arg(long)]
+    name: Option<String>,
+    /// The keys of a new provider [default: found at the issuer]
+    #[arg(long, value_name = "URL")]
+    jwks_url: Option<String>,
+    /// Their group, by number or path
+    #[arg(long, default_value = "default")]
+    group: GroupName,
+    /// Their permissions
+    #[arg(long, value_parser = named(Role::ALL, Role::name), default_value = "reader")]
+    role: Role,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+fn claim(text: &str) -> Result<(String, String), &'static str> {
+    let (name, pattern) = text.split_once('=').ok_or("write a name and a pattern, such as repository=octo-org/*")?;
+    Ok((name.to_owned(), pattern.to_owned()))
+}
+
+pub async fn run(api: &Api, command: Command) -> Result {
+    match command {
+        Command::List => {}
+        Command::Add(flags) => add(api, *flags).await?,
+        Command::Remove { rule } => remove(api, &rule).await?,
+    }
+    list(api).await
+}
+
+async fn gitlab(api: &Api) -> Result<Option<GitLab>> {
+    match api.call("list the rules for job tokens", v1::SHOW_GITLAB).await {
+        Err(error) if error.is_not_found() => Ok(None),
+        found => Ok(Some(found?.into_value())),
+    }
+}
+
+async fn list(api: &Api) -> Result {
+    let providers = api.call("list the identity providers", v1::LIST_IDENTITY_PROVIDERS).await?;
+    let rules = api.call("list the claim rules", v1::LIST_CLAIM_RULES).await?;
+    let (gitlab, names) = (gitlab(api).await?, Names::of_groups(api).await?);
+    let group = |group: &GroupName| group.to_string().parse().map_or_else(|_| cell(group), |id| names.group(id));
+    let mut lines = Vec::new();
+    for (id, rule) in rules.iter().map(|rule| (rule.id, &rule.settings)) {
+        let provider = providers.iter().find(|one| one.id == rule.provider_id).map(|one| &one.settings);
+        let token = provider.map(|one| format!("ID token of {} for {}", one.issuer, one.audience)).unwrap_or_default();
+        let claims = joined(rule.claims.iter().map(|(name, pattern)| format!("{name}={pattern}")));
+        lines.push(vec![cell(id), cell(token), claims, group(&rule.group_id), cell(rule.role)]);
+    }
+    for GitLabSpec { url, rules } in gitlab.iter().map(|one| &one.settings) {
+        lines.extend(rules.iter().map(|ProjectRule { project, group_id, role }| {
+            let [token, claims] = [format!("job token of {url}"), format!("project={project}")].map(cell);
+            vec![cell(project), token, claims, group(group_id), cell(role)]
+        }));
+    }
+    let text = if lines.is_empty() {
+        "Only tokens of Roadstead are accepted; see `roadstead sign-in add --help`.\n".to_owned()
+    } else {
+        aligned(&["RULE", "TOKEN", "CLAIMS", "GROUP", "ROLE"], lines.into_iter())
+    };
+    let (providers, rules) = (providers.into_json(), rules.into_json());
+    Ok(CommandOutput::new(text, json!({ "identity_providers": providers, "claim_rules": rules, "gitlab": gitlab })))
+}
+
+/// What a rule allows that its author may not expect.
+fn consequences(Flags { kind, claims, group, role, .. }: &Flags) -> Vec<String> {
+    let has = |wanted: &str| claims.iter().any(|(name, _)| name == wanted);
+    let mut all = Vec::from_iter((*role == Role::Admin && *kind != Kind::Oidc).then(|| admin_of_all(group)));
+    if *kind == Kind::Kubernetes && *role != Role::Reader {
+        all.push("containerd may send these tokens to other registries, which could then change Roadstead.".to_owned());
+    }
+    if has("email") && !has("email_verified") {
+        all.push(
+            "People may be able to choose their email address, unless you also require email_verified=true.".to_owned(),
+        );
+    }
+    all
+}
+
+async fn add(api: &Api, flags: Flags) -> Result<()> {
+    flags.consent.ask(consequences(&flags))?;
+    let Flags { kind, claims, issuer, audience, name, jwks_url, group: group_id, role, .. } = flags;
+    let issuer = issuer.or_else(|| (kind == Kind::Github).then(|| GITHUB_ISSUER.to_owned()));
+    let issuer = issuer.ok_or_else(|| InputError::Invalid("name the URL of the provider with --issuer".to_owned()))?;
+    let kind = match (kind, &claims[..]) {
+        (Kind::GitlabJob, [(name, project)]) if name == "project" => {
+            return add_project(api, issuer, ProjectRule { project: project.clone(), group_id, role }).await;
+        }
+        (Kind::GitlabJob, _) => {
+            bail!(InputError::Invalid("a job token has one claim, as in project=shop/**".to_owned()))
+        }
+        (Kind::Gitlab, _) => IdentityProviderKind::GitLab,
+        (Kind::Github, _) => IdentityProviderKind::GitHub,
+        (Kind::Kubernetes, _) => IdentityProviderKind::Kubernetes,
+        (Kind::Oidc, _) => IdentityProviderKind::Generic,
+    };
+    let number = claims.len();
+    let claims = BTreeMap::from_iter(claims);
+    ensure!(
+        claims.len() == number,
+        InputError::Invalid("a claim is named twice; add one rule for each value".to_owned())
+    );
+    let audience = audience.unwrap_or_else(|| api.url().to_owned());
+    let providers = api.call("list the identity providers", v1::LIST_IDENTITY_PROVIDERS).await?;
+    let stored = providers.iter().find(|one| (&one.settings.issuer, &one.settings.audience) == (&issuer, &audience));
+    let provider_id = match stored {
+        Some(stored) => stored.id,
+        None => {
+            let is_known = providers.iter().any(|one| one.settings.issuer == issuer);
+            let name =
+                name.unwrap_or_else(|| if is_known { format!("{issuer} for {audience}") } else { issuer.clone() });
+            let fields = IdentityProviderSpec { name, kind, issuer, audience, jwks_url };
+            api.call("add the identity provider", v1::CREATE_IDENTITY_PROVIDER.fields(&fields)).await?.id
+        }
+    };
+    let fields = ClaimRuleSpec { provider_id, claims, group_id, role };
+    let created = api.call("add the rule", v1::CREATE_CLAIM_RULE.fields(&fields)).await;
+    if created.is_err() && stored.is_none() {
+        drop(api.call("delete the new identity provider", v1::DELETE_IDENTITY_PROVIDER.id(provider_id)).await);
+    }
+    Ok(created.map(drop)?)
+}
+
+async fn add_project(api: &Api, url: String, rule: ProjectRule) -> Result<()> {
+    let (mut rules, mut if_updated_at) = (Vec::new(), None);
+    if let Some(GitLab { settings, updated_at }) = gitlab(api).await? {
+        ensure!(
+            settings.rules.is_empty() || settings.url.trim_end_matches('/') == url.trim_end_matches('/'),
+            "job tokens are accepted from one GitLab, which is {}; use ID tokens for another",
+            cell(settings.url)
+        );
+        (rules, if_updated_at) = (settings.rules, Some(updated_at));
+    }
+    rules.retain(|other| other.project != rule.project);
+    rules.push(rule);
+    let change = GitLabChange { settings: GitLabSpec { url, rules }, if_updated_at };
+    Ok(api.call("add the rule", v1::REPLACE_GITLAB.fields(&change)).await.map(drop)?)
+}
+
+async fn remove(api: &Api, rule: &str) -> Result<()> {
+    if let Ok(id) = rule.parse() {
+        return Ok(api.call(format!("remove rule {id}"), v1::DELETE_CLAIM_RULE.id(id)).await.map(drop)?);
+    }
+    let stored = gitlab(api).await?.filter(|one| one.settings.rules.iter().any(|one| one.project == rule));
+    let GitLab { mut settings, updated_at } =
+        stored.with_context(|| format!("there is no rule `{}`; see `roadstead sign-in list`", cell(rule)))?;
+    settings.rules.retain(|one| one.project != rule);
+    let change = GitLabChange { settings, if_updated_at: Some(updated_at) };
+    Ok(api.call("remove the rule", v1::REPLACE_GITLAB.fields(&change)).await.map(drop)?)
+}

@@ -1,0 +1,105 @@
+//! Without a terminal, a command that deletes or publishes says what it would do, and needs `--yes`. `tests/e2e` answers
+//! the question on a terminal.
+
+use super::console::{Console, said};
+use crate::world::TAG;
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+/// The registry `ci` has the upstream `private`, with an account.
+async fn with_a_private_upstream() -> Console {
+    let console = Console::new().await;
+    console.world.write("password", "secret");
+    console.does(&words("registry create ci"));
+    let account = "--username robot --password-file password --no-test --host-only";
+    console.does(&words(&format!("upstream add private https://private.example --registry ci {account}")));
+    console
+}
+
+/// The command is refused and changes nothing, until it is confirmed.
+#[track_caller]
+fn needs_yes(console: &Console, line: &str, consequence: &str) {
+    let before = console.does(&["export"]);
+    let refusal = console.fails(1, &words(line)).split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(refusal.contains(consequence) && refusal.contains("--yes"), "{line}: {refusal}");
+    assert_eq!(console.does(&["export"]), before, "{line}");
+    console.does(&words(&format!("{line} --yes")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_names_all_that_goes_with_it() {
+    let console = with_a_private_upstream().await;
+    console.does(&words("upstream link local --registry ci"));
+    console.world.pull(&console.roadstead, TAG).await;
+    console.world.until_recorded(&console.roadstead).await;
+    let new_account = "upstream update local --username other --password-file password";
+    for (line, consequence) in [
+        (new_account, "The cached images of `local` are deleted"),
+        ("upstream purge local", "The cached images of `local` are deleted"),
+        ("registry purge ci", "The cached images of `private` are deleted"),
+        (
+            "registry delete ci",
+            "will fail. The upstream `private` is deleted too, with its password and its cached images. Confirm",
+        ),
+        ("registry release-prefix ci", "get the images of its next owner"),
+        ("upstream delete local", "These registries lose its images: default."),
+        ("cache take-over", "its images and backups will be deleted"),
+    ] {
+        needs_yes(&console, line, consequence);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_account_is_not_opened_to_anonymous_clients_unasked() {
+    let console = with_a_private_upstream().await;
+    console.does(&words("registry update default --anonymous-pull"));
+    let account = "--username robot --password-file password";
+    let file = "[[registry]]\nname = 'open'\nanonymous_pull = true\nupstreams = ['private']";
+    console.world.write("open.toml", file);
+    for (line, registry, upstream) in [
+        ("registry update ci --anonymous-pull", "ci", "private"),
+        ("upstream link private", "default", "private"),
+        (&format!("upstream add paid https://paid.example --host-only --no-test {account}"), "default", "paid"),
+        (&format!("upstream update local {account}"), "default", "local"),
+        ("apply -f open.toml", "open", "private"),
+    ] {
+        let sentence = format!("`{registry}` can then pull, without a token, all that the account of `{upstream}`");
+        needs_yes(&console, line, &sentence);
+    }
+    console.does(&words(&format!("upstream update local {account}")));
+    console.does(&words("apply -f open.toml"));
+    let doctor = console.types(&["doctor"]).out;
+    assert!(
+        doctor.contains("registry `open` needs no token, so its clients can pull all that the account of `private`"),
+        "{doctor}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_team_does_not_become_admin_unasked() {
+    let console = Console::new().await;
+    console.does(&words("group create team"));
+    needs_yes(&console, "token create lead --group team --role admin", "full control of all groups");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_token_is_not_sent_to_a_url_that_was_meant_for_the_upstream() {
+    let console = Console::new().await;
+    let mut command = console.command(&["upstream", "test", "local", "--url", &console.world.upstream.url()]);
+    command.env_remove("ROADSTEAD_URL");
+    assert!(said(command).err.contains("with --upstream-url"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn likely_mistakes_are_named() {
+    let console = Console::new().await;
+    let refusal = console.fails(64, &words("upstream add ecr https://ecr.example"));
+    assert!(refusal.contains("the URL is not one of"), "{refusal}");
+    console.world.write("twice.toml", "[[registry]]\nname = 'a'\nname = 'b'");
+    let refusal = console.fails(64, &words("apply -f twice.toml"));
+    assert!(refusal.contains("line 3: the key `name` is already set"), "{refusal}");
+    assert!(console.does(&words("registry create prod")).contains("The prefix differs from the name"));
+    assert!(!console.does(&words("registry create k8s")).contains("The prefix differs"));
+}

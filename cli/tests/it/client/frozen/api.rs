@@ -1,0 +1,66 @@
+//! Refuses a change of the management API that would break a client of release 0.1.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::unpacked;
+
+/// The keys of an OpenAPI document that are only for people.
+const PROSE: [&str; 6] = ["description", "summary", "title", "examples", "info", "tags"];
+
+/// Each value of a document with its path. The order of a list does not matter, and a parameter is known by its name.
+fn facts(path: &str, value: &Value) -> BTreeSet<String> {
+    match value {
+        Value::Object(members) => {
+            let is_fact = |(key, _): &(&String, _)| path.ends_with(" properties") || !PROSE.contains(&key.as_str());
+            members.iter().filter(is_fact).flat_map(|(key, value)| facts(&format!("{path} {key}"), value)).collect()
+        }
+        Value::Array(items) => {
+            let name = |item: &Value| item["name"].as_str().map(|name| format!(" {name}")).unwrap_or_default();
+            items.iter().flat_map(|item| facts(&format!("{path}{}", name(item)), item)).collect()
+        }
+        value => [format!("{path} = {value}")].into(),
+    }
+}
+
+/// All that was true must stay so, and no request that existed may demand more.
+fn incompatibilities(old: &Value, new: &Value) -> Vec<String> {
+    let [before, now] = [old, new].map(|document| facts("", document));
+    let demands_more = |fact: &&String| {
+        let [_, "paths", path, method, part, ..] = fact.split(' ').collect::<Vec<_>>()[..] else { return false };
+        let is_demand = fact.contains(" required = ") && !fact.ends_with("false");
+        is_demand && part != "responses" && old["paths"][path].get(method).is_some()
+    };
+    let gone = before.difference(&now).map(|fact| format!("no longer:{fact}"));
+    gone.chain(now.difference(&before).filter(demands_more).map(|fact| format!("now:{fact}"))).collect()
+}
+
+async fn frozen() -> Value {
+    std::fs::read_to_string(unpacked().await.path("openapi.json")).unwrap().parse().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_api_is_compatible() {
+    let console = super::Console::new().await;
+    let current = super::record::openapi(&console).await.parse().unwrap();
+    assert_eq!(incompatibilities(&frozen().await, &current), [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_additions_are_compatible() {
+    let old = frozen().await;
+    let request = "/paths/~1api~1v1~1tokens/post/requestBody/content/application~1json/schema";
+    for (pointer, key, value, is_compatible) in [
+        ("/paths", "/api/v1/new", old["paths"]["/api/v1/tokens"].clone(), true),
+        ("/components/schemas/Token/properties", "new", serde_json::json!({ "type": "string" }), true),
+        ("/components/schemas/Token/properties/id", "description", "Other words.".into(), true),
+        ("/paths", "/api/v1/tokens", Value::Null, false),
+        ("/components/schemas/Token/properties/id", "type", "string".into(), false),
+        (request, "required", ["name", "group_id", "role", "check"].into(), false),
+    ] {
+        let mut new = old.clone();
+        new.pointer_mut(pointer).unwrap()[key] = value;
+        assert_eq!(incompatibilities(&old, &new).is_empty(), is_compatible, "{pointer} {key}");
+    }
+}

@@ -1,0 +1,76 @@
+//! What release 0.1 has written still works. `tests/formats/0.1.tar.gz` has its data directory, whose `blobs/` has the
+//! layout of a bucket and a backup in it, its exported configuration, and its OpenAPI document.
+//!
+//! The tests ask only for what does not expire, because the fixture gets older.
+
+mod api;
+mod record;
+
+use std::process::Command;
+
+use roadstead_testkit::{Roadstead, repository, run};
+
+use super::console::Console;
+use crate::world::{TAG, World};
+
+const RUNNER_TOKEN: &str = "rst_00000000000000000000000000000000000000000000000000000000000000f1";
+
+async fn unpacked() -> World {
+    let world = record::small_world().await;
+    run(Command::new("tar").arg("-xzf").arg(repository("tests/formats/0.1.tar.gz")).current_dir(world.path("")));
+    world
+}
+
+/// The upstream of the fixture no longer exists, so all that is pulled comes from the stored data.
+async fn serves_all_as_before(world: World, options: &[&str]) {
+    let roadstead = Roadstead::start(world.serve(options));
+    world.pull(&roadstead, TAG).await;
+    let large = world.get(&roadstead, &format!("blobs/{}", record::large_layer().digest())).await;
+    assert!(large.bytes().await.unwrap() == record::large_layer().content().bytes());
+    let recalled = world.get(&roadstead, &format!("manifests/{}", record::recalled().digest())).await;
+    assert!(recalled.text().await.unwrap().contains("was recalled"));
+
+    let console = Console { world, roadstead };
+    console.world.write("runner.token", RUNNER_TOKEN);
+    console.does(&["registry", "list", "--token-file", "runner.token"]);
+    assert_eq!(console.does(&["apply", "--file", "exported.toml", "--prune"]), "Nothing to do.\n");
+    for (command, expected) in [
+        ("cache scrub", "0 were damaged"),
+        ("key reseal", "0 are left"),
+        ("sign-in list", "repository=octo-org/*"),
+        ("sign-in list", "project=shop/**"),
+        ("webhook list", "chat"),
+        ("cache cleanup --group team", "30 days"),
+    ] {
+        let printed = console.does(&command.split(' ').collect::<Vec<_>>());
+        assert!(printed.contains(expected), "{command}: {printed}");
+    }
+    for report in ["audit", "image list", "image who library/demo", "check list", "usage savings", "cache du"] {
+        console.does(&report.split(' ').collect::<Vec<_>>());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_directory_is_opened() {
+    serves_all_as_before(unpacked().await, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_backup_is_restored() {
+    let world = unpacked().await;
+    std::fs::remove_dir_all(world.data("node")).unwrap();
+    serves_all_as_before(world, &["--restore"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_exported_configuration_is_applied_to_a_new_server() {
+    let (old, console) = (unpacked().await, Console::new().await);
+    let exported = std::fs::read_to_string(old.path("exported.toml")).unwrap();
+    // An export has no passwords.
+    let password = console.world.write("password", "secret");
+    let with_password = exported.replace("username = ", &format!("password_file = {password:?}\nusername = "));
+    let file = console.world.write("exported.toml", &with_password);
+    console.does(&["apply", "--file", &file]);
+    assert_eq!(console.does(&["apply", "--file", &file]), "Nothing to do.\n");
+    assert!(console.does(&["rule", "list"]).contains("require"));
+}

@@ -1,0 +1,185 @@
+//! Records the fixture of a release, for `cargo xtask freeze`. A real server writes it, except for the rows that exist
+//! only for moments.
+
+use std::process::Command;
+
+use roadstead_node::testing::fill::table_sizes;
+use roadstead_node::{Components, Config, Node};
+use roadstead_proto::cache::entry::{EntryRef, ObjectKey};
+use roadstead_proto::cache::lease::{AcquireRequest, GatewayId, LeaseKey};
+use roadstead_proto::cache::object::SizedObject;
+use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::configuration::registry::RegionId;
+use roadstead_proto::epoch::FencingToken;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::Reference;
+use roadstead_proto::metadata::command::Command as Change;
+use roadstead_proto::metadata::fleet::Registration;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{Leases as _, MetaStore as _};
+use roadstead_proto::time::DAY;
+use roadstead_state::table::Table;
+use roadstead_synthetic::content::Content;
+use roadstead_synthetic::image::{Blob, Image};
+use roadstead_synthetic::index::{Bundle, Index};
+use roadstead_testkit::{Process, repository, run};
+use serde_json::json;
+
+use super::{Console, RUNNER_TOKEN};
+use crate::world::{REPOSITORY, TAG, World};
+
+/// Large enough to have a file of checksums, and small in the archive.
+pub(super) fn large_layer() -> Blob {
+    Blob::new("application/vnd.oci.image.layer.v1.tar", Content::literal(vec![0; 5 << 20]))
+}
+
+/// A world whose image keeps the archive small.
+pub(super) async fn small_world() -> World {
+    let mut world = World::new().await;
+    world.image = Image::builder(1).layers(&[1000]).build();
+    world.upstream.push(REPOSITORY, TAG, &world.image);
+    world
+}
+
+pub(super) fn recalled() -> Image {
+    Image::builder(2).layers(&[100]).build()
+}
+
+pub(super) async fn openapi(Console { world, roadstead }: &Console) -> String {
+    world.client.get(format!("{}/api/openapi.json", roadstead.url)).send().await.unwrap().text().await.unwrap()
+}
+
+fn type_lines(console: &Console, lines: &str) {
+    for line in lines.lines() {
+        // `~` stands for a space within an argument.
+        let words: Vec<_> = line.split_whitespace().map(|word| word.replace('~', " ")).collect();
+        console.does(&words.iter().map(String::as_str).collect::<Vec<_>>());
+    }
+}
+
+async fn configure(console: &Console) {
+    let Console { world, roadstead } = console;
+    world.write("password", "secret");
+    type_lines(
+        console,
+        "upstream update local --name old --cache-validity 0s --stands-for old.example
+         group create team
+         registry update team --prefix team-ci
+         upstream add private http://127.0.0.1:1 --registry team --username robot --password-file password --no-test --owns team/**
+         team shop shop/** token:runner
+         sign-in add gitlab-job project=shop/** --issuer https://gitlab.example
+         sign-in add github repository=octo-org/* --audience roadstead
+         cache cleanup --group team --unused-for 30d
+         rule add require~old.example/checked~passes~scanned
+         rule add cooldown~old.example/app~3d
+         rule add deny~old.example/denied --reason old",
+    );
+    let added =
+        super::super::console::run_with_input(console.command(&["webhook", "add", "chat"]), "http://127.0.0.1:1/hook");
+    assert_eq!(added.code, Some(0), "{added:?}");
+    let token = json!({ "name": "runner", "group_id": 1, "role": "reader", "token": RUNNER_TOKEN });
+    let request = world.client.post(format!("{}/api/v1/tokens", roadstead.url)).bearer_auth(world.admin_token());
+    let created = request.header("content-type", "application/json").body(token.to_string()).send().await;
+    assert_eq!(created.unwrap().status(), 201);
+    console.does(&["registry", "list", "--token-file", &world.write("runner.token", RUNNER_TOKEN)]);
+}
+
+async fn pull(console: &Console) {
+    let Console { world, roadstead } = console;
+    world.upstream.push(REPOSITORY, "recalled", Bundle::from(&recalled()).with_blob(large_layer()));
+    let index = Index::of_platforms(3, &[("linux", "amd64"), ("linux", "arm64")], &[100]);
+    for repository in ["app", "checked", "deleted"] {
+        world.upstream.push(repository, TAG, &index);
+    }
+    world.pull(roadstead, TAG).await;
+    for path in ["manifests/recalled", "manifests/missing", &format!("blobs/{}", large_layer().digest())] {
+        world.get(roadstead, path).await.bytes().await.unwrap();
+    }
+
+    let created = console.json(&["token", "create", "worker", "--check", "scanned"]);
+    let sarif = r#"{"version": "2.1.0", "runs": [{"results": [{"ruleId": "CVE-2027-1"}]}]}"#;
+    let mut worker = console.command(&["check", "run", "scanned", "--findings", "sarif", "--"]);
+    worker
+        .args(["/bin/sh", "-c", "echo \"$0\"", sarif, "{image}"])
+        .env("ROADSTEAD_TOKEN", created["token"].as_str().unwrap());
+    let _worker = Process::spawn(worker);
+    console.types(&["image", "warm", "checked:1"]);
+    console.until(|| console.does(&["check", "list"]).contains("passed")).await;
+    type_lines(
+        console,
+        &format!(
+            "image warm app:1 deleted:1
+             image warm --every 24h app:1
+             image delete deleted:1
+             tag pin app:1 {} --reason broken
+             image recall {} --reason poisoned",
+            index.digest(),
+            recalled().digest()
+        ),
+    );
+    world.until_recorded(roadstead).await;
+    console.until(|| console.json(&["webhook", "list"])[0]["pending"].as_u64() > Some(0)).await;
+}
+
+/// Adds the rows of a lost gateway, a running download, an object that waits for its deletion, a sign-out and a sweep.
+async fn add_passing_rows(world: &World) {
+    let node = Node::start(Config::alone(world.data("node")), Components::default()).await.unwrap();
+    node.ready().await.unwrap();
+    let (meta, region, now) = (node.meta(), RegionId::default_region(), SystemClock.now());
+    let open = async |name: &str| {
+        let (gateway, address, version) = (GatewayId(name.to_owned()), "127.0.0.1:1".to_owned(), "0.1.0".to_owned());
+        meta.open_session(&Registration { gateway, region: region.clone(), address, version }).await.unwrap()
+    };
+    let upstream = meta.configuration(Consistency::Linearizable).await.unwrap().upstreams.remove(0);
+    let reference = Reference::Tag(TAG.parse().unwrap());
+    let entry = EntryRef { upstream: upstream.id, repository: "downloading".parse().unwrap(), reference };
+    let object = ObjectKey { digest: Digest::sha256(b"unknown"), token: FencingToken(1) };
+    for command in [
+        Change::ExpireSessions(vec![open("lost").await]),
+        Change::Acquire(AcquireRequest {
+            session: open("downloading").await,
+            key: LeaseKey::Manifest(entry.clone()),
+            entry,
+            upstream_epoch: upstream.epoch,
+            region: region.clone(),
+            unreadable: None,
+        }),
+        Change::RetireObjects { region: region.clone(), objects: vec![SizedObject { object, size: 1 }] },
+        Change::SignOut { owner: "token:2".to_owned(), ends_at: now.after(DAY) },
+        Change::Sweep(now),
+    ] {
+        meta.propose(command).await.unwrap();
+    }
+    drop(meta);
+    node.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "run once for a release, by `cargo xtask freeze`"]
+async fn record_the_fixture_of_this_release() {
+    let release = concat!(env!("CARGO_PKG_VERSION_MAJOR"), ".", env!("CARGO_PKG_VERSION_MINOR"));
+    let archive = repository(&format!("tests/formats/{release}.tar.gz"));
+    assert!(!archive.exists(), "release {release} is frozen");
+    let world = small_world().await;
+    let console = Console { roadstead: world.start(), world };
+    configure(&console).await;
+    pull(&console).await;
+    console.world.write("exported.toml", &console.does(&["export"]));
+    console.world.write("openapi.json", &openapi(&console).await);
+
+    let Console { world, roadstead } = console;
+    roadstead.stop();
+    add_passing_rows(&world).await;
+    let console = Console { roadstead: world.start(), world };
+    console.does(&["backup"]);
+    let Console { world, roadstead } = console;
+    roadstead.stop();
+    add_passing_rows(&world).await;
+
+    let sizes = table_sizes(&world.data("node")).unwrap();
+    let empty: Vec<_> = Table::ALL.into_iter().filter(|table| !sizes.contains_key(table)).collect();
+    assert_eq!(empty, [], "the fixture needs a row in each table");
+    let mut tar = Command::new("tar");
+    tar.args(["--owner=0", "--group=0", "--numeric-owner", "-czf"]).arg(archive);
+    run(tar.args(["data", "exported.toml", "openapi.json"]).current_dir(world.path("")));
+}

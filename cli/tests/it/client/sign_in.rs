@@ -1,0 +1,74 @@
+//! `roadstead sign-in`, and two commands for the upkeep of a server: `cache cleanup` and `backup`.
+
+use super::console::Console;
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rules_for_jobs_are_added_listed_and_removed() {
+    let console = Console::new().await;
+    for line in [
+        "gitlab-job project=shop/** --issuer https://gitlab.example",
+        "gitlab-job project=data/** --issuer https://gitlab.example",
+        "github repository=octo-org/*",
+        "github repository_owner=other-org",
+    ] {
+        console.does(&words(&format!("sign-in add {line}")));
+    }
+    let providers = &console.json(&words("sign-in list"))["identity_providers"];
+    assert_eq!(providers.as_array().unwrap().len(), 1);
+    assert_eq!(providers[0]["audience"], console.roadstead.url);
+
+    console.does(&words("sign-in remove shop/**"));
+    let left = console.does(&words("sign-in remove 1"));
+    assert!(left.contains("project=data/**") && left.contains("other-org"), "{left}");
+    assert!(!left.contains("shop") && !left.contains("octo-org"), "{left}");
+    assert!(console.fails(1, &words("sign-in remove shop/**")).contains("there is no rule"));
+    let other = console.fails(1, &words("sign-in add gitlab-job project=a --issuer https://other.example"));
+    assert!(other.contains("accepted from one GitLab"), "{other}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rule_that_strangers_could_meet_is_not_added() {
+    let console = Console::new().await;
+    for (line, reason) in [
+        ("github ref=refs/heads/main", "must name your organisation"),
+        ("github repository=*/app", "must name your organisation"),
+        ("github repository_owner=octo*", "must name your organisation"),
+        ("oidc email=*@example.com --issuer https://id.example", "email_verified"),
+        ("kubernetes sub=a --issuer https://k8s.example --role maintainer", "to other registries"),
+    ] {
+        let refusal = console.fails(1, &words(&format!("sign-in add {line}")));
+        assert!(refusal.split_whitespace().collect::<Vec<_>>().join(" ").contains(reason), "{line}: {refusal}");
+    }
+    assert_eq!(console.json(&words("sign-in list"))["identity_providers"], serde_json::json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cleanup_is_set_changed_and_stopped() {
+    let console = Console::new().await;
+    for (options, expected) in [
+        ("", "until the storage is full"),
+        (" --unused-for 30d", "not pulled for 30 days are deleted at intervals of 7 days"),
+        (" --unused-for 10d --every 1d", "not pulled for 10 days are deleted at intervals of 1 day"),
+        ("", "not pulled for 10 days"),
+        (" --stop", "until the storage is full"),
+    ] {
+        let printed = console.does(&words(&format!("cache cleanup{options}")));
+        assert!(printed.contains(expected), "{options}: {printed}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_on_request_has_the_newest_change() {
+    let console = Console::new().await;
+    console.does(&words("registry create newest"));
+    let name = console.json(&["backup"])["name"].as_str().unwrap().to_owned();
+    let Console { world, roadstead } = console;
+    roadstead.kill();
+    std::fs::remove_dir_all(world.data("node")).unwrap();
+    let roadstead = roadstead_testkit::Roadstead::start(world.serve(&["--restore", &name]));
+    assert!(Console { world, roadstead }.does(&words("registry list")).contains("newest"));
+}

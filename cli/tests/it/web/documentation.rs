@@ -1,0 +1,38 @@
+//! The documentation that the server serves.
+
+use std::collections::BTreeMap;
+
+use url::Url;
+
+use super::Visitor;
+use crate::world::World;
+
+/// The values of an attribute in the content of a page.
+fn values<'a>(html: &'a str, attribute: &str) -> Vec<&'a str> {
+    let content = html.split_once("<main").and_then(|(_, rest)| rest.split_once("</main>")).unwrap_or_default().0;
+    content.split(attribute).skip(1).map(|rest| rest.split('"').next().unwrap()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_token_every_link_leads_to_a_page_and_its_heading() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let stranger = Visitor { client: world.client.clone(), url: roadstead.url.clone(), cookie: String::new() };
+    let start = stranger.open("/ui/docs").await.location;
+    let mut waiting = vec![Url::parse(&format!("{}{start}", roadstead.url)).unwrap()];
+    let mut pages = BTreeMap::new();
+    while let Some(address) = waiting.pop() {
+        if !pages.contains_key(address.path()) {
+            let page = stranger.open(address.path()).await;
+            assert_eq!(page.status, 200, "{address}");
+            let links = [" href=\"", " src=\""].into_iter().flat_map(|attribute| values(&page.html, attribute));
+            waiting.extend(links.filter(|link| !link.contains("://")).map(|link| address.join(link).unwrap()));
+            pages.insert(address.path().to_owned(), page.html);
+        }
+        let anchors = values(&pages[address.path()], " id=\"");
+        assert!(address.fragment().is_none_or(|anchor| anchors.contains(&anchor)), "{address}");
+    }
+    assert!(pages["/ui/docs/fixing/my-pull-fails.md"].contains("<table>"));
+    assert!(pages.contains_key("/ui/docs/images/why.png"));
+    assert_eq!(stranger.open("/ui/docs/book.toml").await.status, 404);
+}

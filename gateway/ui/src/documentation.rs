@@ -1,0 +1,101 @@
+//! Serves the pages of `docs/`, which are part of the program. They need no sign-in, because people who only pull may
+//! have no token. An address is the path of the Markdown file, so the links between the pages work as they are written.
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::{Arc, LazyLock};
+
+use askama::Template;
+use axum::response::{IntoResponse as _, Redirect};
+use axum::routing::get;
+use axum::{Extension, Router};
+use http::header::CONTENT_TYPE;
+use include_dir::{Dir, include_dir};
+use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd, html};
+
+use crate::browser::Browser;
+use crate::error::{PageError, Result};
+use crate::layout;
+use crate::visit::Visit;
+
+const PREFIX: &str = "/ui/docs/";
+
+static FILES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../docs");
+
+static PAGES: LazyLock<HashMap<&Path, Page>> = LazyLock::new(|| {
+    let files = FILES.dirs().flat_map(Dir::files).chain(FILES.files()).filter(|file| is_page(file.path()));
+    files.filter_map(|file| Some((file.path(), Page::new(file.path(), file.contents_utf8()?)))).collect()
+});
+
+#[derive(Template)]
+#[template(path = "documentation.html")]
+struct Page {
+    title: String,
+    html: String,
+}
+
+pub fn routes() -> Router {
+    let start = get(|| async { Redirect::to("/ui/docs/README.md") });
+    Router::new().route("/ui/docs", start.clone()).route(PREFIX, start).route("/ui/docs/{*path}", get(show))
+}
+
+async fn show(Extension(browser): Extension<Arc<Browser>>, visit: Result<Visit>) -> Result {
+    let path = Path::new(browser.uri.path().trim_start_matches(PREFIX));
+    if let Some(image) = FILES.get_file(path).filter(|_| path.starts_with("images")) {
+        return Ok(([(CONTENT_TYPE, "image/png")], image.contents()).into_response());
+    }
+    let page = PAGES.get(path).ok_or_else(PageError::not_found)?;
+    layout::render(&browser, visit.as_ref().ok().map(|visit| &visit.caller), &page.title, page)
+}
+
+fn is_page(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "md")
+}
+
+/// Whether a link in the page `from` leads to another site, or to a page. Others lead to source files.
+fn is_served(from: &Path, link: &str) -> bool {
+    let path = link.split('#').next().unwrap_or_default();
+    let leaves = path.matches("../").count() >= from.components().count();
+    link.contains("://") || path.is_empty() || (is_page(Path::new(path)) && !leaves)
+}
+
+/// The anchor that GitHub and mdBook give to a heading.
+fn anchor(title: &str) -> String {
+    title.to_lowercase().replace(' ', "-").replace(|char: char| !char.is_alphanumeric() && !"-_".contains(char), "")
+}
+
+impl Page {
+    fn new(path: &Path, markdown: &str) -> Self {
+        let mut parsed = Parser::new_ext(markdown, Options::ENABLE_TABLES);
+        let (mut events, mut titles) = (Vec::new(), Vec::new());
+        let mut is_link = false;
+        while let Some(event) = parsed.next() {
+            match event {
+                Event::Start(Tag::Heading { level, classes, attrs, .. }) => {
+                    let content: Vec<_> =
+                        parsed.by_ref().take_while(|event| !matches!(event, Event::End(TagEnd::Heading(_)))).collect();
+                    let texts = content.iter().filter_map(|event| match event {
+                        Event::Text(text) | Event::Code(text) => Some(&**text),
+                        _ => None,
+                    });
+                    let title: String = texts.collect();
+                    events.push(Event::Start(Tag::Heading { level, id: Some(anchor(&title).into()), classes, attrs }));
+                    events.extend(content.into_iter().chain([Event::End(TagEnd::Heading(level))]));
+                    titles.push(title);
+                }
+                Event::Start(Tag::Link { ref dest_url, .. }) => {
+                    is_link = is_served(path, dest_url);
+                    events.extend(is_link.then_some(event));
+                }
+                Event::End(TagEnd::Link) => events.extend(is_link.then_some(event)),
+                // The only HTML in the pages is comments.
+                Event::Html(_) => {}
+                Event::InlineHtml(text) => events.push(Event::Text(text)),
+                event => events.push(event),
+            }
+        }
+        let mut html = String::new();
+        html::push_html(&mut html, events.into_iter());
+        Self { title: titles.into_iter().next().unwrap_or_default(), html }
+    }
+}
