@@ -61,8 +61,9 @@ groups: []
 # Whether registries and upstreams that these values do not name are deleted, in the groups that they name.
 prune: false
 
-# Confirms that these values may open the account of an upstream to anonymous pulls. `prune` confirms that too.
-publishAccounts: false
+# Confirms what `roadstead apply` would ask about: a deletion by `prune`, an emptied cache, or an account that becomes anonymous.
+# Without it, the Job fails and its log says what would happen. Pass it by `--set` for that one upgrade.
+confirm: false
 
 # Restores the metadata from a backup in the bucket: `newest`, or the name of one. For one `helm upgrade --install`, with new volumes.
 restore: ""

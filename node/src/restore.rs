@@ -147,7 +147,7 @@ fn restored_value(key: &[u8], value: Vec<u8>, now: Timestamp) -> io::Result<Opti
         Some(Table::Sessions | Table::Leases) => Ok(None),
         Some(Table::Counters) => {
             let counters = Counters::decode(&value).map_err(|error| damaged(error.to_string()))?;
-            Ok(Some(skip_ids(counters, now).encode()))
+            Ok(Some(Counters { restored_at: now, ..skip_ids(counters, now) }.encode()))
         }
         _ => Ok(Some(value)),
     }

@@ -175,6 +175,9 @@ pub struct Counters {
     /// the latest epoch of a purge whose row was removed
     #[prost(uint64, tag = "11")]
     pub last_swept_purge: u64,
+    /// when a backup was last restored; 0 if never
+    #[prost(uint64, tag = "12")]
+    pub restored_at: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Group {
@@ -1388,6 +1391,9 @@ pub struct PullersPage {
     pub dropped_at: u64,
     #[prost(message, repeated, tag = "4")]
     pub lost_gateways: ::prost::alloc::vec::Vec<LostGateway>,
+    /// When a backup was last restored, which has lost the pulls since that backup; 0 if never.
+    #[prost(uint64, tag = "5")]
+    pub restored_at: u64,
 }
 /// What the counts of a registry and an upstream are broken down by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

@@ -127,5 +127,7 @@ pub(crate) async fn restore_if_new(
     let (snapshot, backup) = source.download(wanted, directory.path()).await?;
     roadstead_node::restore(&node.data_dir, &snapshot, node.node_id, &node.address, SystemClock.now())?;
     tracing::info!(%backup, "restored a backup of the metadata");
-    Ok(Some(format!("the backup {backup} is restored; the admin token named here replaces the one in that backup")))
+    Ok(Some(format!(
+        "the backup {backup} is restored; the admin token named here replaces the one in that backup. Repeat the recalls and revocations since then, which `roadstead audit --kind change` lists"
+    )))
 }

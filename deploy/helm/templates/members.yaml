@@ -102,7 +102,7 @@ spec:
       {{- if $applies }}
       containers:
         - name: apply
-          args: [apply, --file, /etc/roadstead/declared/declared.toml, --rotate-passwords{{ if .Values.prune }}, --prune{{ end }}{{ if or .Values.prune .Values.publishAccounts }}, --yes{{ end }}]
+          args: [apply, --file, /etc/roadstead/declared/declared.toml, --rotate-passwords{{ if .Values.prune }}, --prune{{ end }}{{ if .Values.confirm }}, --yes{{ end }}]
           {{- include "roadstead.container" . | nindent 10 }}
           {{- include "roadstead.commandResources" . | nindent 10 }}
           env:

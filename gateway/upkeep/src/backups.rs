@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::io::{self, Read as _, Write};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use flate2::Compression;
@@ -26,7 +26,8 @@ use roadstead_proto::offload::offload;
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::error::StorageError;
 use roadstead_storage::object::{Backup, BackupName, BackupPart, ClusterObjects};
-use tokio::time::{Instant, sleep};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
 use super::store_space::{BucketOwner, OwnerError};
@@ -40,6 +41,8 @@ const PART_BYTES: usize = 8 << 20;
 const OBJECT_MAX_BYTES: u64 = 4 * PART_BYTES as u64;
 /// Pause before a failed backup is tried again. It is long, because each attempt may read the whole metadata.
 const FAILED_BACKUP_PAUSE: Duration = Duration::from_mins(10);
+/// The least time between two backups for [`Backups::request`], so that a series of changes does not displace all others.
+const REQUESTED_BACKUP_PAUSE: Duration = Duration::from_mins(15);
 /// This many of the newest backups are always kept.
 const KEPT_NEWEST: usize = 6;
 /// For this many days, the last backup of each day is kept in addition to the newest ones. A mistake may be noticed
@@ -82,6 +85,8 @@ pub struct Backups {
     foreign: Mutex<BTreeSet<BackupName>>,
     /// Held while a backup is written, because a writer deletes the incomplete backups that it finds.
     writing: tokio::sync::Mutex<()>,
+    is_requested: AtomicBool,
+    wake: Notify,
 }
 
 impl Backups {
@@ -104,6 +109,8 @@ impl Backups {
             newest: AtomicU64::new(0),
             foreign: Mutex::default(),
             writing: tokio::sync::Mutex::default(),
+            is_requested: AtomicBool::new(false),
+            wake: Notify::new(),
         }
     }
 
@@ -128,11 +135,17 @@ impl Backups {
         self.newest().map_or_else(|| self.started_at.elapsed(), |at| self.clock.now().since(at))
     }
 
+    /// Makes this gateway write a backup soon, after a change that a restore must not undo.
+    pub fn request(&self) {
+        self.is_requested.store(true, Ordering::Relaxed);
+        self.wake.notify_one();
+    }
+
     /// Writes backups when they are due, for ever.
     pub async fn run(self: Arc<Self>) {
         let Some(interval) = self.interval else { return };
         let pause = limits::CHECK_EVERY.min(interval);
-        let mut next_attempt = Instant::now() + pause;
+        let (mut next_attempt, mut next_request) = (Instant::now() + pause, Instant::now());
         // A process writes its first backup even if the store already has a recent one. That existing backup may date
         // from before a restore or a change of the secret key, or come from another cluster that used the store before.
         let mut has_written = false;
@@ -141,7 +154,11 @@ impl Backups {
             // The error is ignored: if the store is unavailable, the attempt to write a backup below reports it.
             drop(self.find_newest().await);
             let is_due = !has_written || self.newest().is_none() || self.age() >= interval;
-            if is_due && Instant::now() >= next_attempt && self.session.is_oldest_in_region() {
+            let is_requested = Instant::now() >= next_request && self.is_requested.swap(false, Ordering::Relaxed);
+            if is_requested {
+                next_request = Instant::now() + REQUESTED_BACKUP_PAUSE;
+            }
+            if is_requested || (is_due && Instant::now() >= next_attempt && self.session.is_oldest_in_region()) {
                 match self.renew().await {
                     Ok(_) => has_written = true,
                     Err(BackupError::Owner(OwnerError::Other { .. })) => {}
@@ -150,13 +167,14 @@ impl Backups {
                             error = &error as &dyn std::error::Error,
                             "the backup of the metadata failed; it is tried again"
                         );
+                        self.is_requested.fetch_or(is_requested, Ordering::Relaxed);
                         next_attempt = Instant::now() + FAILED_BACKUP_PAUSE.min(interval);
                     }
                 }
             }
             self.metrics.backup_age.set(self.age().as_secs());
             self.metrics.backup_interval.set(interval.as_secs());
-            sleep(pause).await;
+            drop(timeout(pause, self.wake.notified()).await);
         }
     }
 

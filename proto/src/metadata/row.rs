@@ -34,6 +34,8 @@ pub struct Counters {
     /// Each row there keeps a running download from restoring a deleted cache entry. An expired row cannot do that any
     /// more. So every download that began before this revision is discarded, whichever entry it is for.
     pub last_swept_purge: Epoch,
+    /// When a backup was last restored. Zero if never.
+    pub restored_at: Timestamp,
 }
 
 /// A row of `Table::Purges`: a cache entry was deleted on request. The row prevents a download that was already running

@@ -154,7 +154,7 @@ field_by_field! {
     // Counters, connected gateways, download leases and change notifications.
     Counters {
         now, last_group, last_registry, last_upstream, last_link, last_token, configuration, last_signing_key,
-        last_identity_provider, last_claim_rule, last_swept_purge
+        last_identity_provider, last_claim_rule, last_swept_purge, restored_at
     }
     Session { gateway, region, address, opened_at, version }
     Lease { session, token }

@@ -1,13 +1,14 @@
 //! `roadstead registry`: manages virtual registries, each of which serves several upstreams under one prefix.
 
 use anyhow::bail;
+use roadstead_api::cache_is_lost;
 use roadstead_api::{FullRegistry, FullRegistryFields, FullUpstream, GroupName, GroupQuery, RegistryFields, v1, v4};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::exit::progress;
 use roadstead_proto::text::shell_word;
 use serde_json::json;
 
-use super::upstream::{cache_is_lost, in_lookup_order};
+use super::upstream::in_lookup_order;
 use crate::consent::Consent;
 use crate::error::{InputError, Result};
 use crate::find::{Identified, Named as _, find, identify};
@@ -142,9 +143,11 @@ pub async fn run(api: &Api, command: Command) -> Result {
             ..
         } => bail!(InputError::NoChange("registry update")),
         Command::Update { registry, name, settings, consent } => {
-            if settings.anonymous_pull == Some(true) && !settings.open_shared_upstreams {
+            if settings.anonymous_pull == Some(true) {
                 let before: Received<FullRegistry> = find(api, &registry).await?;
-                consent.ask(before.published_by_opening(&names::all(api).await?))?;
+                let mut unconfirmed = names::all::<FullUpstream>(api).await?.into_value();
+                unconfirmed.retain(|one| !settings.open_shared_upstreams || one.group() == before.group());
+                consent.ask(before.published_by_opening(&unconfirmed))?;
             }
             let registry = identify::<FullRegistry>(api, &registry).await?;
             let fields = RegistryFields { name, description: settings.description.clone() };

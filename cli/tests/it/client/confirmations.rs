@@ -52,6 +52,25 @@ async fn a_deletion_names_all_that_goes_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn neither_a_file_nor_a_name_without_a_tag_deletes_unasked() {
+    let console = Console::new().await;
+    let (world, url) = (&console.world, console.world.upstream.url());
+    world.write("moved.toml", &format!("[[upstream]]\nname = 'local'\nurl = '{url}/other'"));
+    world.write("rules.toml", "[[group]]\npath = 'default'\nrules = []");
+    world.pull(&console.roadstead, TAG).await;
+    console.does(&words(&format!("tag pin library/demo:1 {} --reason broken", world.image.digest())));
+    for (line, consequence) in [
+        ("apply -f rules.toml --prune", "The rollback `pin"),
+        ("image delete library/demo", "All cached tags of library/demo"),
+        ("apply -f moved.toml", "The cached images of `local` are deleted"),
+    ] {
+        world.pull(&console.roadstead, TAG).await;
+        world.until_recorded(&console.roadstead).await;
+        needs_yes(&console, line, consequence);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_account_is_not_opened_to_anonymous_clients_unasked() {
     let console = with_a_private_upstream().await;
     console.does(&words("registry update default --anonymous-pull"));
@@ -59,10 +78,11 @@ async fn an_account_is_not_opened_to_anonymous_clients_unasked() {
     let file = "[[registry]]\nname = 'open'\nanonymous_pull = true\nupstreams = ['private']";
     console.world.write("open.toml", file);
     for (line, registry, upstream) in [
-        ("registry update ci --anonymous-pull", "ci", "private"),
+        ("registry update ci --anonymous-pull --open-shared-upstreams", "ci", "private"),
         ("upstream link private", "default", "private"),
         (&format!("upstream add paid https://paid.example --host-only --no-test {account}"), "default", "paid"),
         (&format!("upstream update local {account}"), "default", "local"),
+        (&format!("upstream update paid --upstream-url https://other.example {account}"), "default", "paid"),
         ("apply -f open.toml", "open", "private"),
     ] {
         let sentence = format!("`{registry}` can then pull, without a token, all that the account of `{upstream}`");

@@ -210,13 +210,13 @@ async fn pulled_content_is_listed_until_it_is_deleted() {
     for image in [format!("{REPOSITORY}:{TAG}"), REPOSITORY.to_owned(), full] {
         console.world.pull(&console.roadstead, TAG).await;
         console.until(|| console.does(&search).contains(&name)).await;
-        console.does(&["image", "delete", &image]);
+        console.does(&["image", "delete", &image, "--yes"]);
         assert_eq!(console.does(&["cache", "list", "local", "--layers"]), "Nothing is cached.\n");
-        assert!(console.fails(1, &["image", "delete", &image]).contains("not cached"));
+        assert!(console.fails(1, &["image", "delete", &image, "--yes"]).contains("not cached"));
     }
     console.world.pull(&console.roadstead, TAG).await;
     console.until(|| console.does(&search).contains(&name)).await;
-    let error = console.fails(1, &["image", "delete", "other/image", REPOSITORY, "another/image"]);
+    let error = console.fails(1, &["image", "delete", "other/image", REPOSITORY, "another/image", "--yes"]);
     assert!(error.contains("not cached: other/image, another/image;"), "{error}");
     assert_eq!(console.does(&["cache", "list", "local", "--layers"]), "Nothing is cached.\n", "the others are deleted");
     assert!(console.fails(1, &["image", "delete", "No Image"]).contains("is no image"));

@@ -42,7 +42,7 @@ async fn one_command_rolls_a_tag_back_and_the_next_apply_leaves_that_alone() {
     assert!(!console.does(&["apply", "--file", &exported, "--prune"]).contains("rule"));
 
     let pin = format!("pin {} to {older}", console.world.full_name(IMAGE));
-    assert!(console.does(&["apply", "--file", &file, "--prune"]).contains(&format!("rule - {pin}")));
+    assert!(console.does(&["apply", "--file", &file, "--prune", "--yes"]).contains(&format!("rule - {pin}")));
     assert_eq!(served(&console).await, newer);
     assert!(console.does(&["apply", "--file", &exported]).contains(&format!("rule + {pin}")));
     assert_eq!(served(&console).await, older);

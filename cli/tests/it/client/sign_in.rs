@@ -37,6 +37,9 @@ async fn a_rule_that_strangers_could_meet_is_not_added() {
         ("github ref=refs/heads/main", "must name your organisation"),
         ("github repository=*/app", "must name your organisation"),
         ("github repository_owner=octo*", "must name your organisation"),
+        ("gitlab ref=main --issuer https://gitlab.com", "must name your organisation"),
+        ("gitlab-job project=*/app --issuer https://gitlab.com", "must name your organisation"),
+        ("oidc sub=** --issuer https://id.example", "Every account of the provider"),
         ("oidc email=*@example.com --issuer https://id.example", "email_verified"),
         ("kubernetes sub=a --issuer https://k8s.example --role maintainer", "to other registries"),
     ] {
@@ -71,4 +74,23 @@ async fn a_backup_on_request_has_the_newest_change() {
     std::fs::remove_dir_all(world.data("node")).unwrap();
     let roadstead = roadstead_testkit::Roadstead::start(world.serve(&["--restore", &name]));
     assert!(Console { world, roadstead }.does(&words("registry list")).contains("newest"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recall_survives_a_restore_and_who_says_what_the_restore_has_lost() {
+    let console = Console::new().await;
+    console.does(&["backup"]);
+    let digest = console.world.image.digest().to_owned();
+    console.world.pull(&console.roadstead, crate::world::TAG).await;
+    console.does(&["image", "recall", &digest, "--reason", "poisoned"]);
+    console.until(|| console.roadstead.logged_so_far().matches("wrote a backup").count() > 1).await;
+    let Console { world, roadstead } = console;
+    roadstead.kill();
+    std::fs::remove_dir_all(world.data("node")).unwrap();
+    let console = Console { roadstead: roadstead_testkit::Roadstead::start(world.serve(&["--restore"])), world };
+    let who = console.does(&["image", "who", &digest]);
+    assert!(
+        who.contains("was recalled") && who.contains("anonymous") && who.contains("A backup was restored"),
+        "{who}"
+    );
 }

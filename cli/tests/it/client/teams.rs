@@ -117,7 +117,7 @@ async fn a_team_is_told_which_group_manages_a_shared_upstream() {
     for command in [&["upstream", "update", "local", "--on-error", "next"][..], &["cache", "list", "local"]] {
         assert!(theirs(command).err.contains("upstream `local` belongs to group `default`"), "{command:?}");
     }
-    for command in [&["cache", "list"][..], &["cache", "du"], &["image", "delete", REPOSITORY]] {
+    for command in [&["cache", "list"][..], &["cache", "du"], &["image", "delete", REPOSITORY, "--yes"]] {
         let told = theirs(command);
         assert!(format!("{}{}", told.out, told.err).contains("leaves out `local` of group `default`"), "{told:?}");
     }

@@ -6,6 +6,16 @@ use super::Visitor;
 use crate::world::{TAG, World};
 use roadstead_testkit::TIMEOUT;
 
+/// The fields that the form of an upstream always has, and the button that skips the test.
+const SETTINGS: [(&str, &str); 6] = [
+    ("cache_validity_seconds", "60"),
+    ("stale_if_error_seconds", "60"),
+    ("host_only", "true"),
+    ("on_error", "stop"),
+    ("on_not_found", "stale"),
+    ("action", "force"),
+];
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pull_limit_that_runs_low_is_a_problem_on_the_overview() {
     let world = World::new().await;
@@ -104,10 +114,7 @@ async fn no_form_opens_an_account_to_anonymous_clients_unasked() {
     assert_eq!(admin.send("/ui/registries/1/edit", &open).await.status, 303, "it has no account yet");
 
     let form = |username| {
-        let times = [("cache_validity_seconds", "60"), ("stale_if_error_seconds", "60")];
-        let choices = [("action", "force"), ("host_only", "true"), ("on_error", "stop"), ("on_not_found", "stale")];
-        [&times[..], &choices, &[("name", "paid"), ("url", &url), ("username", username), ("password", "secret")]]
-            .concat()
+        [&SETTINGS[..], &[("name", "paid"), ("url", &url), ("username", username), ("password", "secret")]].concat()
     };
     let (paid, other_account) = (form("me"), form("other"));
     assert!(admin.send("/ui/registries/1/add", &paid).await.html.contains(warning));
@@ -119,4 +126,16 @@ async fn no_form_opens_an_account_to_anonymous_clients_unasked() {
 
     assert_eq!(admin.send("/ui/registries/1/edit", &open[..2]).await.status, 303);
     assert!(admin.send("/ui/registries/1/edit", &open).await.html.contains(warning));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_form_does_not_empty_a_cache_unasked() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    world.pull(&roadstead, TAG).await;
+    world.until_recorded(&roadstead).await;
+    let (admin, url) = (Visitor::admin(&world, &roadstead).await, world.upstream.url() + "/other");
+    let moved = [&SETTINGS[..], &[("name", "local"), ("url", &url)]].concat();
+    assert!(admin.send("/ui/upstreams/1", &moved).await.html.contains("The cached images of"));
+    assert_eq!(admin.send("/ui/upstreams/1", &[&moved[..], &[("empties_cache", "true")]].concat()).await.status, 303);
 }

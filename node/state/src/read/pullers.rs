@@ -14,6 +14,7 @@ use roadstead_proto::records::statistics::{Counts, PullersPage, PullersQuery, St
 use roadstead_proto::wire::Record as _;
 
 use super::related_manifests::Related;
+use super::single::counters;
 use crate::records::pullers::count;
 use crate::resource_tables::load_resources;
 use crate::rows::{InvalidKey, Rows, RowsError, load_all};
@@ -28,6 +29,7 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
     let mut page = PullersPage {
         dropped_at: count(rows, query.group())?.dropped_at,
         lost_gateways: load_all(rows, Table::LostGateways, &[])?,
+        restored_at: counters(rows)?.restored_at.0,
         ..PullersPage::default()
     };
     let related = Related::new(rows, query.group.map(GroupId))?;

@@ -14,6 +14,26 @@ use crate::spec::{FieldError, Spec, invalid};
 /// The issuer of the ID tokens of all accounts at github.com.
 pub const GITHUB_ISSUER: &str = "https://token.actions.githubusercontent.com";
 
+/// Checks that a rule for github.com or gitlab.com, where anyone can run a job, is limited to one account. A pattern is
+/// not enough, because strangers can register a name that matches it.
+pub fn check_owner<'a>(issuer: &str, claims: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<(), String> {
+    let (owners, example): (&[&str], _) = match issuer.trim_end_matches('/') {
+        GITHUB_ISSUER => (
+            &["sub", "repository", "repository_id", "repository_owner", "repository_owner_id", "enterprise"],
+            "repository=octo-org/*",
+        ),
+        "https://gitlab.com" => {
+            (&["sub", "project_path", "project_id", "namespace_path", "namespace_id"], "my-group/**")
+        }
+        _ => return Ok(()),
+    };
+    let is_exact = |pattern: &str| !pattern.split('/').next().unwrap_or_default().contains('*');
+    if claims.into_iter().any(|(name, pattern)| owners.contains(&name) && is_exact(pattern)) {
+        return Ok(());
+    }
+    Err(format!("must name your organisation, as in {example}, because any account at {issuer} can get such a token"))
+}
+
 /// A rule that gives a group and a role to OpenID Connect ID tokens that have certain claims.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimRule {
@@ -41,17 +61,6 @@ pub struct ClaimRuleSpec {
 }
 
 impl ClaimRuleSpec {
-    /// Whether a claim limits the jobs of GitHub Actions to one account or enterprise. A pattern is not enough, because
-    /// strangers can register a name that matches it.
-    pub fn names_a_github_owner(&self) -> bool {
-        let has_owner = |name: &str| {
-            ["repository", "repository_id", "repository_owner", "repository_owner_id", "enterprise", "sub"]
-                .contains(&name)
-        };
-        let is_exact = |value: &str| !value.split('/').next().unwrap_or_default().contains('*');
-        self.claims.iter().any(|(name, value)| has_owner(name) && is_exact(value))
-    }
-
     pub fn parsed_claims(&self) -> Result<domain::Claims, FieldError> {
         let parse = |(name, value): (&String, &String)| {
             Ok(domain::Claim {

@@ -17,6 +17,11 @@ pub fn publication(registry: &str, upstream: &str) -> String {
     )
 }
 
+/// The sentence for a change that empties the cache of an upstream.
+pub fn cache_is_lost(upstream: &str) -> String {
+    format!("The cached images of `{upstream}` are deleted, also those that it no longer has.")
+}
+
 impl FullRegistry {
     /// What is published if this registry begins to allow anonymous pulls. `all` includes its upstreams.
     pub fn published_by_opening(&self, all: &[FullUpstream]) -> Vec<String> {
@@ -32,9 +37,10 @@ impl FullRegistry {
 }
 
 impl FullUpstream {
-    /// What is published if this upstream gets another account. `all` includes the registries that use it.
-    pub fn published_by_new_account(&self, all: &[FullRegistry]) -> Vec<String> {
+    /// What is published by an update with `fields`. `all` includes the registries that use this upstream.
+    pub fn published_by_update(&self, fields: &UpstreamSpec, all: &[FullRegistry]) -> Vec<String> {
         let public = all.iter().filter(|one| one.is_public && one.link_to(self.common.id).is_some());
+        let public = public.filter(|_| fields.has_new_account(self));
         public.map(|one| publication(&one.common.name, &self.common.name)).collect()
     }
 }
@@ -46,12 +52,21 @@ impl UpstreamSpec {
             || self.auth.auth.is_some_and(|method| method != AuthMethod::Password)
     }
 
-    /// Whether an update with these fields gives `stored` another account, or none. A new password alone does not.
-    pub fn changes_account(&self, stored: &FullUpstream) -> bool {
+    /// Whether an update with these fields gives `stored` an account that it did not have at this address.
+    pub fn has_new_account(&self, stored: &FullUpstream) -> bool {
+        let keeps_machine_identity = self.auth.auth.is_none() && stored.auth != AuthMethod::Password;
+        self.changes_source(stored) && (self.has_account() || keeps_machine_identity)
+    }
+
+    /// Whether an update with these fields changes the address or the account of `stored`, which empties its cache. A new
+    /// password alone does not.
+    pub fn changes_source(&self, stored: &FullUpstream) -> bool {
+        let url = self.common.connection.parsed_url().ok().flatten();
         let differs = |new: &Option<String>, old: &Option<String>| {
             new.as_deref().is_some_and(|new| new != old.as_deref().unwrap_or_default())
         };
-        differs(&self.common.connection.username, &stored.common.username)
+        url.is_some_and(|url| url.as_str() != stored.common.url)
+            || differs(&self.common.connection.username, &stored.common.username)
             || differs(&self.auth.auth_as, &stored.auth_as)
             || self.auth.auth.is_some_and(|method| method != stored.auth)
     }

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::claim_rule::check_owner;
 use super::group::GroupName;
 use super::token::Role;
 use crate::Time;
@@ -60,8 +61,9 @@ impl GitLabSpec {
     ) -> Result<(domain::WebUrl, gitlab_project_rules::ProjectRules), E> {
         let url = self.url.parse().map_err(invalid("url"))?;
         let parse = |(number, rule): (usize, &ProjectRule)| {
-            let refused = |error| invalid("rules")(format!("rule {number}: project {error}"));
-            let project = rule.project.parse().map_err(refused)?;
+            let refused = |error: String| invalid("rules")(format!("rule {number}: project {error}"));
+            check_owner(&self.url, [("project_path", &*rule.project)]).map_err(refused)?;
+            let project = rule.project.parse().map_err(|error| refused(format!("{error}")))?;
             Ok(gitlab_project_rules::ProjectRule {
                 project,
                 group: find_group(&rule.group_id)?,

@@ -153,6 +153,7 @@ proptest! {
             last_claim_rule: c,
             configuration: Revision(position.into()),
             last_swept_purge: Epoch(d),
+            restored_at: updated_at,
         });
     }
 

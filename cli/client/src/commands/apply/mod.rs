@@ -1,12 +1,12 @@
 //! `roadstead apply`: compares the registries and upstreams of a file with those of the server, plans the steps that
 //! remove the difference, and executes them.
 
+mod consequences;
 mod diff;
 mod execute;
 mod file;
 pub(crate) mod plan;
 mod prune;
-mod publications;
 pub(crate) mod render;
 mod rules;
 pub(crate) mod server_state;
@@ -16,7 +16,6 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use roadstead_cli_common::api::Api;
-use roadstead_proto::text::counted;
 use serde_json::json;
 
 use self::execute::execute;
@@ -81,7 +80,7 @@ pub async fn run(
         say(CommandOutput::new("Nothing to do.\n", json!({"changes": [], "applied": true})));
         return Ok(());
     }
-    let mut consequences = publications::of(&desired, &actual);
+    let consequences = consequences::of(api, &desired, &actual, &plan).await?;
     if dry_run {
         // The server would try the rules without the new upstreams and registries, and report false doubts.
         let doubts = if plan.adds_upstreams_or_registries() && !desired.rules.is_empty() {
@@ -89,13 +88,9 @@ pub async fn run(
         } else {
             rules::doubts(api, &desired.rules, &actual).await
         };
-        let published: String = consequences.iter().map(|sentence| cell(sentence) + "\n").collect();
-        say(answer(&plan, false, &(published + &doubts + "Nothing was changed: --dry-run.\n")));
+        let warnings: String = consequences.iter().map(|sentence| cell(sentence) + "\n").collect();
+        say(answer(&plan, false, &(warnings + &doubts + "Nothing was changed: --dry-run.\n")));
         return Ok(());
-    }
-    if plan.deletions() > 0 {
-        let number = counted(plan.deletions() as u64, "object");
-        consequences.push(format!("The lines with - delete {number}, with their passwords and cached images."));
     }
     if !consequences.is_empty() && !consent.yes {
         say(answer(&plan, false, ""));

@@ -9,13 +9,13 @@ use crate::output::{CommandOutput, cell, size};
 pub(crate) const LONG_ABOUT: &str = "\
 Write a backup of the metadata now; for admins.
 
-The server also does so every four hours. A backup has the configuration, the tokens and the index of the cache. It is encrypted with the
+The server also does so every four hours, and after a recall. A backup has the configuration, the tokens and the index of the cache. It is encrypted with the
 secret key, and stored beside the images. `roadstead serve --restore` and `roadstead cluster restore` read it.";
 
 pub async fn run(api: &Api) -> Result {
     let backup = api.call("write a backup", v1::CREATE_BACKUP).await?;
     let text = format!(
-        "Wrote the backup {} ({}) to the object store.\n\nA restore needs that store and the secret key. Keep a copy of the key \
+        "Wrote the backup {} ({}) to the object store, which keeps the newest six and the last of each day for a week.\n\nA restore needs that store and the secret key. Keep a copy of the key \
          on another machine, and of blobs/ if you have no bucket.\n",
         cell(&backup.name),
         size(backup.bytes)

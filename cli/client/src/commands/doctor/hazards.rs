@@ -8,6 +8,7 @@ use super::Check;
 use super::Outcome::Info;
 use crate::find::Named as _;
 use crate::output::{image, joined};
+use crate::runtimes::{Machine, Runtime};
 
 fn warning(what: &str, text: String) -> Check {
     Check::new(what, Info, format!("warning: {text}"))
@@ -40,4 +41,13 @@ pub(super) async fn endless_pins(api: &Api, group: u64) -> Option<Check> {
 pub(super) fn unlimited_store(region: &Region) -> Option<Check> {
     let text = "the bucket grows without a limit; set `storage_budget`";
     region.limit_bytes.is_none().then(|| warning("storage", text.to_owned()))
+}
+
+/// Unpacking takes most of the time of a warm pull. Docker and containerd use `unpigz` if they find it: a layer of 112 MB
+/// then took 5.5 s in place of 7.8 s, on two cores.
+pub(super) fn slow_unpacking(machine: &Machine) -> Option<Check> {
+    let has_engine = [Runtime::Docker, Runtime::Containerd].iter().any(|engine| engine.find(machine).is_some());
+    let has_pigz = machine.search.iter().any(|folder| folder.join("unpigz").exists());
+    let says = "install it, and restart the engine: layers are then unpacked about a quarter faster";
+    (has_engine && !has_pigz).then(|| Check::new("pigz", Info, says))
 }

@@ -139,6 +139,7 @@ pub async fn run(
     for (runtime, program, leads) in &installed {
         checks.push(client(*runtime, program, leads, &address, registry.as_ref(), &names));
     }
+    checks.extend(hazards::slow_unpacking(&machine));
     if installed.is_empty() {
         checks.push(Check::new("clients", Info, "docker, podman and ctr are not installed"));
     }

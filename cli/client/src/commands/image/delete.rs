@@ -12,6 +12,7 @@ use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use serde_json::json;
 
+use crate::consent::Consent;
 use crate::error::{ClientError, Result};
 use crate::find::{self, ImageNames, Named as _};
 use crate::names::{self, Names};
@@ -22,10 +23,17 @@ pub(crate) async fn delete(
     api: &Api,
     images: &[String],
     registry: Option<String>,
+    consent: Consent,
     say: impl Fn(CommandOutput),
 ) -> Result<()> {
     let registry = find::registry_id(api, registry).await?;
     let image_names = ImageNames::load(api).await?;
+    let names = images.iter().map(|image| api.without_own_host(image)).filter(|name| entry_of_id(name).is_none());
+    let without_tag = names.filter(|name| image_names.parse(name).is_some_and(|image| image.reference.is_none()));
+    consent
+        .ask(without_tag.map(|name| {
+            format!("All cached tags of {name} are deleted, also those that its upstream no longer has.")
+        }))?;
     let mut deleted = Vec::new();
     let mut missing = Vec::new();
     let mut ended = Ok(());

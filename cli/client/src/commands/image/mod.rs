@@ -11,6 +11,7 @@ mod who;
 use roadstead_cli_common::api::Api;
 
 use self::names_in_files::without_pull_command;
+use crate::consent::Consent;
 use crate::error::Result;
 use crate::output::CommandOutput;
 
@@ -45,6 +46,8 @@ pub enum Command {
         /// Only at the upstreams of this registry, by number or name [default: that of a full name, else all]
         #[arg(long)]
         registry: Option<String>,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -55,6 +58,8 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
         Command::Who(flags) => who::run(api, flags).await.map(say),
         Command::Recall(flags) => recall::run(api, flags, say).await,
         Command::Warm(flags) => warm::run(api, flags, say).await,
-        Command::Delete { images, registry } => delete::delete(api, without_pull_command(&images), registry, say).await,
+        Command::Delete { images, registry, consent } => {
+            delete::delete(api, without_pull_command(&images), registry, consent, say).await
+        }
     }
 }

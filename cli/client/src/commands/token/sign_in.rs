@@ -140,12 +140,15 @@ async fn list(api: &Api) -> Result {
 
 /// What a rule allows that its author may not expect.
 fn consequences(Flags { kind, claims, group, role, .. }: &Flags) -> Vec<String> {
-    let has = |wanted: &str| claims.iter().any(|(name, _)| name == wanted);
+    let value = |wanted: &str| claims.iter().find(|(name, _)| name == wanted).map(|(_, pattern)| pattern.as_str());
     let mut all = Vec::from_iter((*role == Role::Admin && *kind != Kind::Oidc).then(|| admin_of_all(group)));
+    if claims.iter().all(|(_, pattern)| pattern.trim_matches(['*', '/']).is_empty()) {
+        all.push(format!("Every account of the provider gets the role {role}."));
+    }
     if *kind == Kind::Kubernetes && *role != Role::Reader {
         all.push("containerd may send these tokens to other registries, which could then change Roadstead.".to_owned());
     }
-    if has("email") && !has("email_verified") {
+    if value("email").is_some() && value("email_verified") != Some("true") {
         all.push(
             "People may be able to choose their email address, unless you also require email_verified=true.".to_owned(),
         );

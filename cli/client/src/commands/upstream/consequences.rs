@@ -1,16 +1,12 @@
 //! What a change of an upstream deletes or publishes, in sentences for the confirmation.
 
-use roadstead_api::{FullUpstream, UpstreamSpec, v4};
+use roadstead_api::{FullUpstream, UpstreamSpec, cache_is_lost, v4};
 use roadstead_cli_common::api::{Api, Received};
 
 use crate::error::Result;
 use crate::find::{Identified, Named as _, find};
 use crate::names::{self, Names};
 use crate::output::joined;
-
-pub(crate) fn cache_is_lost(upstream: &str) -> String {
-    format!("The cached images of `{upstream}` are deleted, also those that it no longer has.")
-}
 
 pub(super) async fn of_deletion(api: &Api, upstream: &Identified) -> Result<Vec<String>> {
     let stored: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
@@ -22,17 +18,17 @@ pub(super) async fn of_deletion(api: &Api, upstream: &Identified) -> Result<Vec<
     Ok(all)
 }
 
-/// A cache belongs to one account at one address.
 pub(super) async fn of_update(api: &Api, stored: &FullUpstream, fields: &UpstreamSpec) -> Result<Vec<String>> {
-    let mut all = Vec::new();
-    let has_new_account = fields.changes_account(stored);
-    if has_new_account && fields.has_account() {
-        all = stored.published_by_new_account(&names::all(api).await?);
-    }
-    let url = fields.common.connection.parsed_url().ok().flatten();
-    if has_new_account || url.is_some_and(|url| url.as_str() != stored.common.url) {
-        let entries = api.list_first(1, "read the cache", v4::LIST_CACHE_ENTRIES.id(stored.id()).unfiltered()).await?;
-        all.extend(entries.first().map(|_| cache_is_lost(stored.name())));
-    }
+    let mut all = stored.published_by_update(fields, &names::all(api).await?);
+    all.extend(lost_cache(api, stored, fields).await?);
     Ok(all)
+}
+
+/// The sentence for an update that empties a cache which has entries.
+pub(crate) async fn lost_cache(api: &Api, stored: &FullUpstream, fields: &UpstreamSpec) -> Result<Option<String>> {
+    if !fields.changes_source(stored) {
+        return Ok(None);
+    }
+    let entries = api.list_first(1, "read the cache", v4::LIST_CACHE_ENTRIES.id(stored.id()).unfiltered()).await?;
+    Ok(entries.first().map(|_| cache_is_lost(stored.name())))
 }

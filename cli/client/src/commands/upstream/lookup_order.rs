@@ -32,7 +32,8 @@ pub(super) async fn add(
     let all = names::all::<FullUpstream>(api).await?;
     if let Some(new) = all.iter().find(|one| one.id() == upstream.id && before.link_to(upstream.id).is_none()) {
         let change = new.naming().and_then(|new| pulls_changed_by(&new, &before, &all)).map(changes_pulls);
-        let published = before.published_by_linking(new).filter(|_| !open_shared_upstreams);
+        let published =
+            before.published_by_linking(new).filter(|_| !open_shared_upstreams || new.group() == before.group());
         consent.ask(change.into_iter().chain(published))?;
     }
     let action = format!("add upstream {upstream} to registry {registry}");

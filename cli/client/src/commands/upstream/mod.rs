@@ -10,6 +10,7 @@ mod rules;
 use std::ffi::OsString;
 
 use anyhow::bail;
+use roadstead_api::cache_is_lost;
 use roadstead_api::{
     ConnectionTestFields, FullRegistry, FullUpstream, GroupName, GroupQuery, RuleList, UpstreamSpec, v1, v4,
 };
@@ -17,7 +18,7 @@ use roadstead_proto::text::shell_word;
 use serde_json::json;
 
 use self::columns::{COLUMNS, LIST_COLUMNS};
-pub(super) use self::consequences::cache_is_lost;
+pub(super) use self::consequences::lost_cache;
 use self::flags::{PasswordArguments, Settings, connection, connection_update};
 pub(super) use self::lookup_order::in_lookup_order;
 use crate::consent::Consent;

@@ -24,13 +24,24 @@ fn facts(path: &str, value: &Value) -> BTreeSet<String> {
     }
 }
 
-/// All that was true must stay so, and no request that existed may demand more.
+/// All that was true must stay so. No request that existed may demand more, and no field that existed may get a first
+/// limit or another type. A changed limit is refused even if it is higher, which is too strict, but safe.
 fn incompatibilities(old: &Value, new: &Value) -> Vec<String> {
     let [before, now] = [old, new].map(|document| facts("", document));
+    let had = |start: String| before.range(start.clone()..).next().is_some_and(|fact| fact.starts_with(&start));
     let demands_more = |fact: &&String| {
-        let [_, "paths", path, method, part, ..] = fact.split(' ').collect::<Vec<_>>()[..] else { return false };
-        let is_demand = fact.contains(" required = ") && !fact.ends_with("false");
-        is_demand && part != "responses" && old["paths"][path].get(method).is_some()
+        let (path, value) = fact.split_once(" = ").unwrap();
+        let (field, key) = path.rsplit_once(' ').unwrap();
+        match (key, &path.split(' ').collect::<Vec<_>>()[..]) {
+            ("required", [_, "paths", url, method, part, ..]) => {
+                value != "false" && *part != "responses" && had(format!(" paths {url} {method} "))
+            }
+            ("enum", _) => had(format!("{field} ")) && !had(format!("{path} ")),
+            _ => {
+                had(format!("{field} "))
+                    && (["type", "pattern"].contains(&key) || ["min", "max"].iter().any(|start| key.starts_with(start)))
+            }
+        }
     };
     let gone = before.difference(&now).map(|fact| format!("no longer:{fact}"));
     gone.chain(now.difference(&before).filter(demands_more).map(|fact| format!("now:{fact}"))).collect()
@@ -57,6 +68,8 @@ async fn only_additions_are_compatible() {
         ("/components/schemas/Token/properties/id", "description", "Other words.".into(), true),
         ("/paths", "/api/v1/tokens", Value::Null, false),
         ("/components/schemas/Token/properties/id", "type", "string".into(), false),
+        ("/components/schemas/Token/properties/id", "type", ["integer", "null"].into(), false),
+        (&format!("{request}/properties/name"), "minLength", 10.into(), false),
         (request, "required", ["name", "group_id", "role", "check"].into(), false),
     ] {
         let mut new = old.clone();

@@ -1,7 +1,7 @@
 //! The handlers for claim rules. Such a rule accepts a provider's ID tokens if they have certain claims, and assigns
 //! them a group and a role.
 
-use roadstead_api::GITHUB_ISSUER;
+use roadstead_api::check_owner;
 use roadstead_api::{ClaimRule, ClaimRuleSpec, v1};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::identity_provider::ClaimRuleSettings;
@@ -55,11 +55,8 @@ async fn put(call: &Call, id: Option<ClaimRuleId>, fields: &ClaimRuleSpec) -> Re
     }
     let provider = configuration.identity_providers.iter().find(|provider| provider.id.0 == fields.provider_id);
     let provider = provider.ok_or(ApiError::NotFound)?;
-    if provider.settings.issuer.as_str().trim_end_matches('/') == GITHUB_ISSUER && !fields.names_a_github_owner() {
-        let problem =
-            "must name your organisation, as in repository=octo-org/*, because any GitHub account can get such a token";
-        return Err(ApiError::field("claims", problem));
-    }
+    let claims = fields.claims.iter().map(|(name, pattern)| (&**name, &**pattern));
+    check_owner(provider.settings.issuer.as_str(), claims).map_err(|problem| ApiError::field("claims", problem))?;
     let settings = ClaimRuleSettings {
         provider: provider.id,
         group: find_group(&configuration, &fields.group_id)?.id,

@@ -182,6 +182,10 @@ fn missing(call: &ReportCall, page: &PullersPage, from: u64, until: u64) -> Vec<
             time_text(Timestamp(page.dropped_at))
         ));
     }
+    if is_in_period(page.restored_at) {
+        let at = time_text(Timestamp(page.restored_at));
+        missing.push(format!("A backup was restored at {at}. The pulls just before that are only in the audit log."));
+    }
     let first_pull = page.rows.iter().map(|row| row.counts().first_pulled_at).min().unwrap_or_default();
     if let Some(lost) = page
         .lost_gateways

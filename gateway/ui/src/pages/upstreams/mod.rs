@@ -11,7 +11,7 @@ use askama::Template;
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
-use roadstead_api::{FullRegistry, FullUpstream, v1, v4};
+use roadstead_api::{FullRegistry, FullUpstream, cache_is_lost, v1, v4};
 
 use self::connection_test::{TestResult, test_saved};
 use self::pull_limit::PullLimitSection;
@@ -143,8 +143,12 @@ async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
     }
     let save = async {
         let fields = settings::fields(form, Some(&upstream))?;
-        if fields.changes_account(&upstream) && fields.has_account() {
-            settings::check_publication(form, upstream.published_by_new_account(&visit.registries().await?))?;
+        settings::check_publication(form, upstream.published_by_update(&fields, &visit.registries().await?))?;
+        if fields.changes_source(&upstream) && !form.has("empties_cache") {
+            let entries = visit.api.list(v4::LIST_CACHE_ENTRIES.id(id).unfiltered(), 1).await?.entries;
+            if !entries.is_empty() {
+                return Err(PageError::field("empties_cache", cache_is_lost(&upstream.common.name) + " Confirm that"));
+            }
         }
         visit.api.call(v1::UPDATE_UPSTREAM.id(id).fields(&fields)).await
     };

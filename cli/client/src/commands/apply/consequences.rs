@@ -1,13 +1,38 @@
-//! Finds the accounts of upstreams that the file of `roadstead apply` would open to clients without a token.
+//! What the file of `roadstead apply` would publish or delete, in sentences for the confirmation.
 
 use roadstead_api::{FullRegistry, FullUpstream, publication};
+use roadstead_cli_common::api::Api;
+use roadstead_proto::text::counted;
 
 use super::file::{self, Desired};
 use super::server_state::ServerState;
+use super::steps::{Action, Plan};
+use crate::commands::upstream::lost_cache;
+use crate::error::Result;
 use crate::find::Named as _;
 
+pub(super) async fn of(api: &Api, desired: &Desired, actual: &ServerState, plan: &Plan) -> Result<Vec<String>> {
+    let mut all = publications(desired, actual);
+    for table in &desired.upstreams {
+        let is_it = |one: &&FullUpstream| actual.group(&table.group) == Some(one.group()) && one.name() == table.name;
+        if let Some(stored) = actual.upstreams.iter().find(is_it) {
+            all.extend(lost_cache(api, stored, &table.all_fields()).await?);
+        }
+    }
+    for step in &plan.0 {
+        if let Action::ChangeRules { change, .. } = &step.action {
+            all.extend(change.remove.iter().map(|pin| format!("The rollback `{pin}` ends.")));
+        }
+    }
+    if plan.deletions() > 0 {
+        let number = counted(plan.deletions() as u64, "object");
+        all.push(format!("The lines with - delete {number}, with their passwords and cached images."));
+    }
+    Ok(all)
+}
+
 /// One sentence for each pair of a registry and an upstream that is not public yet, or gets another account.
-pub(super) fn of(desired: &Desired, actual: &ServerState) -> Vec<String> {
+fn publications(desired: &Desired, actual: &ServerState) -> Vec<String> {
     let all_are_public = actual.registries.iter().any(|one| one.is_public && !one.anonymous_pull);
     let declared =
         desired.registries.iter().map(|one| (Some(one), actual.current_registry(&one.group, &one.name), &*one.name));
@@ -27,7 +52,8 @@ pub(super) fn of(desired: &Desired, actual: &ServerState) -> Vec<String> {
             let was_public =
                 |stored: &FullUpstream| current.is_some_and(|one| one.is_public && one.link_to(stored.id()).is_some());
             let is_published = match (table.map(file::Upstream::all_fields), stored) {
-                (Some(new), stored) if stored.is_none_or(|stored| new.changes_account(stored)) => new.has_account(),
+                (Some(new), None) => new.has_account(),
+                (Some(new), Some(stored)) if new.changes_source(stored) => new.has_new_account(stored),
                 (_, stored) => stored.is_some_and(|stored| stored.account().is_some() && !was_public(stored)),
             };
             sentences.extend(is_published.then(|| publication(name, upstream)));
