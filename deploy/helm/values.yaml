@@ -61,9 +61,8 @@ groups: []
 # Whether registries and upstreams that these values do not name are deleted, in the groups that they name.
 prune: false
 
-# Confirms what `roadstead apply` would ask about: a deletion by `prune`, an emptied cache, or an account that becomes anonymous.
-# Without it, the Job fails and its log says what would happen. Pass it by `--set` for that one upgrade.
-confirm: false
+# Whether these values may give an upstream with an account to a registry with anonymous pulls. If not, the Job fails and says why.
+publishAccounts: false
 
 # Restores the metadata from a backup in the bucket: `newest`, or the name of one. For one `helm upgrade --install`, with new volumes.
 restore: ""

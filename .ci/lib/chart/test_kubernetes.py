@@ -121,7 +121,7 @@ def test_rendering_twice_keeps_the_secrets_and_tls_works(directory):
             release.wait()
             return release.kubectl("get", "secrets", "--output", "jsonpath={.items[*].data}")
 
-        assert apply({}) == apply({"prune": True, "confirm": True})
+        assert apply({}) == apply({"prune": True})
 
 
 def test_the_bucket_and_the_secret_key_restore_everything(directory):

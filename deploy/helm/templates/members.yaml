@@ -102,7 +102,8 @@ spec:
       {{- if $applies }}
       containers:
         - name: apply
-          args: [apply, --file, /etc/roadstead/declared/declared.toml, --rotate-passwords{{ if .Values.prune }}, --prune{{ end }}{{ if .Values.confirm }}, --yes{{ end }}]
+          # A rollback cannot be given a confirmation, so the values are the confirmation.
+          args: [apply, --file, /etc/roadstead/declared/declared.toml, --rotate-passwords, --yes{{ if .Values.prune }}, --prune{{ end }}{{ if not .Values.publishAccounts }}, --keep-private{{ end }}]
           {{- include "roadstead.container" . | nindent 10 }}
           {{- include "roadstead.commandResources" . | nindent 10 }}
           env:

@@ -77,6 +77,7 @@ async fn an_account_is_not_opened_to_anonymous_clients_unasked() {
     let account = "--username robot --password-file password";
     let file = "[[registry]]\nname = 'open'\nanonymous_pull = true\nupstreams = ['private']";
     console.world.write("open.toml", file);
+    assert!(console.fails(1, &words("apply -f open.toml --yes --keep-private")).contains("without a token"));
     for (line, registry, upstream) in [
         ("registry update ci --anonymous-pull --open-shared-upstreams", "ci", "private"),
         ("upstream link private", "default", "private"),

@@ -11,8 +11,8 @@ use crate::commands::upstream::lost_cache;
 use crate::error::Result;
 use crate::find::Named as _;
 
-pub(super) async fn of(api: &Api, desired: &Desired, actual: &ServerState, plan: &Plan) -> Result<Vec<String>> {
-    let mut all = publications(desired, actual);
+pub(super) async fn deletions(api: &Api, desired: &Desired, actual: &ServerState, plan: &Plan) -> Result<Vec<String>> {
+    let mut all = Vec::new();
     for table in &desired.upstreams {
         let is_it = |one: &&FullUpstream| actual.group(&table.group) == Some(one.group()) && one.name() == table.name;
         if let Some(stored) = actual.upstreams.iter().find(is_it) {
@@ -32,7 +32,7 @@ pub(super) async fn of(api: &Api, desired: &Desired, actual: &ServerState, plan:
 }
 
 /// One sentence for each pair of a registry and an upstream that is not public yet, or gets another account.
-fn publications(desired: &Desired, actual: &ServerState) -> Vec<String> {
+pub(super) fn publications(desired: &Desired, actual: &ServerState) -> Vec<String> {
     let all_are_public = actual.registries.iter().any(|one| one.is_public && !one.anonymous_pull);
     let declared =
         desired.registries.iter().map(|one| (Some(one), actual.current_registry(&one.group, &one.name), &*one.name));

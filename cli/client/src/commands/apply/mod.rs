@@ -15,6 +15,7 @@ mod steps;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use anyhow::ensure;
 use roadstead_cli_common::api::Api;
 use serde_json::json;
 
@@ -60,6 +61,9 @@ pub struct Flags {
     /// Print the changes without making them
     #[arg(long)]
     dry_run: bool,
+    /// Fail if the account of an upstream would become anonymous, even with --yes
+    #[arg(long)]
+    keep_private: bool,
     #[command(flatten)]
     permission: Permission,
     #[command(flatten)]
@@ -72,7 +76,7 @@ pub async fn run(
     variable: &impl Fn(&str) -> Option<OsString>,
     say: impl Fn(CommandOutput),
 ) -> Result<()> {
-    let Flags { file, dry_run, permission, consent } = flags;
+    let Flags { file, dry_run, keep_private, permission, consent } = flags;
     let desired = file::read(&file, variable)?;
     let actual = ServerState::fetch(api).await?;
     let plan = plan(&desired, &actual, permission)?;
@@ -80,7 +84,13 @@ pub async fn run(
         say(CommandOutput::new("Nothing to do.\n", json!({"changes": [], "applied": true})));
         return Ok(());
     }
-    let consequences = consequences::of(api, &desired, &actual, &plan).await?;
+    let mut consequences = consequences::publications(&desired, &actual);
+    ensure!(
+        !keep_private || consequences.is_empty(),
+        "nothing was changed. {} --keep-private forbids that",
+        cell(consequences.join(" "))
+    );
+    consequences.extend(consequences::deletions(api, &desired, &actual, &plan).await?);
     if dry_run {
         // The server would try the rules without the new upstreams and registries, and report false doubts.
         let doubts = if plan.adds_upstreams_or_registries() && !desired.rules.is_empty() {
