@@ -271,7 +271,10 @@ impl RuledPull {
 
     /// Whether the outcome is the expected one for some time within the tolerance.
     pub fn is_as_promised(&self, tolerance: Seconds) -> bool {
-        let times = [self.began - tolerance, self.began, self.ended, self.ended + tolerance];
+        let (first, last) = (self.began - tolerance, self.ended + tolerance);
+        // Several passes may follow each other within the tolerance, and a gateway may know only the earlier ones.
+        let passes = self.passes.iter().map(|pass| pass.1).filter(|at| (first..last).contains(at));
+        let times: Vec<_> = [first, self.began, self.ended, last].into_iter().chain(passes).collect();
         // In an outage, only the images are served that a pull before the outage had confirmed.
         let earlier =
             (0..=ROUNDS * 2).map(|step| self.began - step as Seconds * ROUND / 2.0).filter(|_| self.is_in_outage);
@@ -285,7 +288,7 @@ impl RuledPull {
         let may_fail = self.is_in_outage
             && matches!(self.outcome, Outcome::Failed(500..))
             && self.expected(self.ended, self.began, self.ended).is_none();
-        times.into_iter().any(is_expected) || may_fail
+        times.iter().copied().any(is_expected) || may_fail
     }
 
     /// Whether a rule that will refuse or replace the image is announced.
