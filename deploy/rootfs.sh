@@ -33,7 +33,7 @@ done
 for package in "${packages[@]}"; do copy "/usr/share/doc/$package/copyright"; done
 
 {
-    cargo tree --locked --package roadstead --package roadstead-loadtest --edges normal --prefix none --no-dedupe | sed -E '/^$/d; s/^(\S+) v(\S+).*/cargo \1 \2/'
+    cargo tree --locked --package roadstead --package roadstead-loadtest --edges normal --prefix none | sed -E '/^$/d; s/^(\S+) v(\S+).*/cargo \1 \2/'
     # shellcheck disable=SC2016  # dpkg-query replaces the fields.
     dpkg-query --show --showformat 'deb/debian ${Package} ${Version}\n' "${packages[@]}"
 } | sort -u | awk '

@@ -99,6 +99,17 @@ async fn an_account_is_not_opened_to_anonymous_clients_unasked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn doctor_names_an_account_that_another_group_uses() {
+    let console = with_a_private_upstream().await;
+    console.does(&words("group create team"));
+    console.does(&words("registry create theirs --group team"));
+    let warns = || console.types(&["doctor"]).out.contains("so its clients can pull all that the account of `private`");
+    assert!(!warns());
+    console.does(&words("upstream link private --registry theirs"));
+    assert!(warns());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_team_does_not_become_admin_unasked() {
     let console = Console::new().await;
     console.does(&words("group create team"));

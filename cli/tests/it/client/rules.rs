@@ -164,6 +164,24 @@ async fn a_cooldown_is_added_explained_released_and_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_cooldown_does_not_take_back_unasked_what_clients_have_got() {
+    let (console, newer) = with_moved_tag().await;
+    assert_eq!(served(&console).await, newer);
+    let warning =
+        format!("It would set 1 tag back to an earlier image at once, such as {}.", console.world.full_name(IMAGE));
+    let doubts = |rule| console.json(&["rule", "try", rule])["doubts"].clone();
+    console.until(|| doubts("cooldown ** 3d")[0] == warning).await;
+    for harmless in ["cooldown ** 0s", "cooldown library/other 3d"] {
+        assert!(doubts(harmless)[0].is_null(), "{harmless}");
+    }
+    assert!(console.fails(1, &["rule", "add", "cooldown ** 3d"]).contains("--yes"));
+
+    console.does(&["rule", "add", "cooldown ** 3d", "--yes"]);
+    assert_eq!(served(&console).await, console.world.image.digest());
+    console.does(&["rule", "add", "cooldown ** 2d"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_roll_back_selects_no_held_image() {
     let (console, _) = with_moved_tag().await;
     console.does(&["rule", "add", "cooldown ** 3d"]);

@@ -14,18 +14,21 @@ fn warning(what: &str, text: String) -> Check {
     Check::new(what, Info, format!("warning: {text}"))
 }
 
-/// Names the upstreams whose account is open to clients without a token, through any registry that the caller sees.
+/// Names the upstreams whose account is open to clients without a token or of another group, through any registry that
+/// the caller sees.
 pub(super) async fn published_accounts(api: &Api, upstreams: &[FullUpstream]) -> Vec<Check> {
     let Ok(registries) = api.list("list registries", v1::LIST_REGISTRIES.unfiltered()).await else { return Vec::new() };
     let check = |registry: &FullRegistry| {
         let linked = upstreams.iter().filter(|one| one.account().is_some() && registry.link_to(one.id()).is_some());
-        let names: Vec<_> = linked.map(|one| format!("`{}`", one.name())).collect();
+        let open = linked.filter(|one| registry.is_public || one.group() != registry.group());
+        let names: Vec<_> = open.map(|one| format!("`{}`", one.name())).collect();
         let text = format!(
-            "registry `{}` needs no token, so its clients can pull all that the account of {} can read",
+            "registry `{}` {}, so its clients can pull all that the account of {} can read",
             registry.name(),
+            if registry.is_public { "needs no token" } else { "uses an upstream of another group" },
             joined(&names)
         );
-        (registry.is_public && !names.is_empty()).then(|| warning("access", text))
+        names.first().map(|_| warning("access", text))
     };
     registries.iter().filter_map(check).collect()
 }

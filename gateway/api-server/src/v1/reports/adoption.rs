@@ -1,13 +1,15 @@
 //! Reports on past pulls: the adoption of hardened images, and which pulls a proposed rule would have affected.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::{Stream, StreamExt as _};
-use roadstead_api::{Adoption, AdoptionQuery, Puller, RuleTrial, RuleTrialQuery, UsageFormat, csv, v1};
+use roadstead_api::{
+    Adoption, AdoptionQuery, DeniedImage, Puller, RuleTrial, RuleTrialQuery, Time, UsageFormat, csv, v1,
+};
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::registry::{GroupId, Registry};
+use roadstead_proto::configuration::registry::{Group, GroupId, Registry};
 use roadstead_proto::configuration::rule::{Rule, RulesError};
 use roadstead_proto::day::Day;
 use roadstead_proto::records::checks::CHECKS_KEPT;
@@ -118,6 +120,7 @@ async fn try_group_rule(call: ReportCall, query: RuleTrialQuery) -> Result<Reply
     let report = RuleTrialReport::of_group(&configuration, &group, &rule, unchecked, call.now());
     let mut trial = run_trial(&call, &query, Some(group.id), report).await?;
     trial.doubts.extend(check.doubts(&rule, &trial.refused).await);
+    trial.doubts.extend(tags_set_back(&call, &configuration, &group, &rule, &trial).await);
     if rule.check.is_some() && trial.images > 0 && rule.is_in_force(call.now()) {
         trial.doubts.push(format!(
             "The check is missing for {} in use, whose pulls would be refused at once. With `from DATE`, workers check them first.",
@@ -138,17 +141,58 @@ async fn unchecked_tags(
     let passes =
         configuration.verdicts.iter().filter(|one| one.group == Some(group) && one.check.as_ref() == Some(check));
     let passes: HashSet<_> = passes.map(|one| (one.name.clone().unwrap_or_default(), one.digest.to_string())).collect();
+    let is_unchecked = |last: &Puller| !passes.contains(&(last.name.clone(), last.digest.clone()));
+    let pulled = pulls_by_tag(call, configuration, group).await?.into_iter();
+    Ok(pulled.filter(|(_, pulls)| pulls.last().is_some_and(is_unchecked)).map(|(image, _)| image).collect())
+}
+
+/// Names the tags that a new cooldown would set back: clients have got a new digest by them within its delay.
+async fn tags_set_back(
+    call: &ReportCall,
+    configuration: &Configuration,
+    group: &Group,
+    rule: &Rule,
+    trial: &RuleTrial,
+) -> Option<String> {
+    let is_held_already = group.rules.to_vec().iter().any(|old| old.has_subject_of(rule) && old.delay >= rule.delay);
+    let delay = rule.delay.filter(|_| rule.is_in_force(call.now()) && !is_held_already)?;
+    let pulled = pulls_by_tag(call, configuration, group.id).await.ok()?;
+    let moved = |image: &DeniedImage| {
+        let pulls = pulled.get(&(image.image.clone(), image.tag.clone()))?;
+        let last = &pulls.last()?.digest;
+        let first = |is_last| {
+            let pulls = pulls.iter().filter(|one| (one.digest == *last) == is_last);
+            pulls.filter_map(|one| Time::parse(one.first_at.as_str())).min()
+        };
+        let name = format!("{}:{}", image.image, image.tag.as_ref()?);
+        (first(true)? >= first(false)?.max(call.now().before(delay))).then_some(name)
+    };
+    let names: BTreeSet<_> = trial.refused.iter().filter_map(moved).collect();
+    Some(format!(
+        "It would set {} back to an earlier image at once, such as {}.",
+        counted(names.len() as u64, "tag"),
+        names.first()?
+    ))
+}
+
+/// The group's recent pulls of each full name and tag, the oldest first.
+async fn pulls_by_tag(
+    call: &ReportCall,
+    configuration: &Configuration,
+    group: GroupId,
+) -> Result<HashMap<(String, Option<String>), Vec<Puller>>, ApiError> {
     let from = call.now().before(CHECKS_KEPT).0;
     let search = PullersQuery { group: Some(group.0), from, to: u64::MAX, ..PullersQuery::default() };
     let mut pulled = pullers(call, configuration, &[], search).await?.pullers;
     pulled.sort_by(|one, other| one.last_at.as_str().cmp(other.last_at.as_str()));
-    let mut last = HashMap::new();
-    for Puller { name, tags, digest, .. } in pulled {
-        let has_passed = passes.contains(&(name.clone(), digest));
-        let by_digest = tags.is_empty().then_some(None);
-        last.extend(tags.into_iter().map(Some).chain(by_digest).map(|tag| ((name.clone(), tag), has_passed)));
+    let mut by_tag = HashMap::<_, Vec<_>>::new();
+    for puller in pulled {
+        let by_digest = puller.tags.is_empty().then_some(None);
+        for tag in puller.tags.iter().cloned().map(Some).chain(by_digest) {
+            by_tag.entry((puller.name.clone(), tag)).or_default().push(puller.clone());
+        }
     }
-    Ok(last.into_iter().filter(|(_, has_passed)| !has_passed).map(|(image, _)| image).collect())
+    Ok(by_tag)
 }
 
 fn parse_rule(query: &RuleTrialQuery) -> Result<Rule, ApiError> {
