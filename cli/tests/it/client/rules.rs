@@ -177,8 +177,8 @@ async fn a_cooldown_does_not_take_back_unasked_what_clients_have_got() {
     assert!(console.fails(1, &["rule", "add", "cooldown ** 3d"]).contains("--yes"));
 
     console.does(&["rule", "add", "cooldown ** 3d", "--yes"]);
-    assert_eq!(served(&console).await, console.world.image.digest());
     console.does(&["rule", "add", "cooldown ** 2d"]);
+    assert_eq!(served(&console).await, console.world.image.digest());
 }
 
 #[tokio::test(flavor = "multi_thread")]
