@@ -361,7 +361,8 @@ impl World {
         components.cluster_objects = opened.cluster_objects;
         let here = reading(std::mem::replace(&mut components.store, opened.store));
         components.regions = HashMap::from([(std::mem::replace(&mut config.region, region.parse().unwrap()), here)]);
-        OtherGateway::start(region, config, components).await
+        // It runs on the test's runtime, so that `pause_time` also holds for the speeds that it measures.
+        OtherGateway { name: region.to_owned(), running: launch(config, components).await, runtime: None }
     }
 
     /// The configuration and the components of a gateway in this cluster.
@@ -631,16 +632,20 @@ pub(crate) fn to_loopback() -> Transport {
     Transport { network: NetworkPolicy::opening(loopback.into()), ..Transport::default() }
 }
 
-/// The client follows no redirects, because tests check them.
+/// The client follows no redirects, because tests check them. It does not read the system's certificate authorities,
+/// which takes longer than many tests.
 pub(crate) fn client() -> reqwest::Client {
-    reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none()).build().unwrap()
+    let builder = reqwest::Client::builder().no_proxy().tls_certs_only([]);
+    builder.redirect(reqwest::redirect::Policy::none()).build().unwrap()
 }
 
-/// Polls until the condition holds.
+/// Polls until the condition holds. The pauses grow, so that a long wait takes little processor time.
 pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let began = tokio::time::Instant::now();
     let waited = tokio::time::timeout(TIMEOUT, async {
         while !holds().await {
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            let pause = (began.elapsed() / 20).clamp(Duration::from_millis(5), Duration::from_millis(200));
+            tokio::time::sleep(pause).await;
         }
     });
     assert!(waited.await.is_ok(), "{what}");
