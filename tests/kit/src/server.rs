@@ -5,11 +5,12 @@ use std::process::Command;
 
 use crate::{Ended, Process};
 
-/// A client that follows no redirects and uses no proxy.
+/// A client that follows no redirects, uses no proxy and trusts no certificate authority.
 pub fn http_client() -> reqwest::Client {
     // Fails if a provider is installed already.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none()).build().unwrap()
+    let builder = reqwest::Client::builder().no_proxy().tls_certs_only([]);
+    builder.redirect(reqwest::redirect::Policy::none()).build().unwrap()
 }
 
 /// Runs a command that must fail to start. Returns its exit code and standard error.

@@ -197,7 +197,8 @@ impl Case {
         if self.timeout == TimeoutKind::Short {
             pause_time();
         }
-        self.play_once(None).await;
+        let image = Image::builder(1).layers(&[self.layer]).build();
+        self.play_once(&image, None).await;
         if matches!(self.pull, Pull::Layer | Pull::LayerOfManifest) && self.layer == LAYER_BYTES {
             println!("again, with several connections");
             if self.timeout != TimeoutKind::Short {
@@ -210,18 +211,17 @@ impl Case {
                 // Its fault has been removed.
                 return;
             }
-            self.play_once(Some(LAYER_BYTES / 12)).await;
+            self.play_once(&image, Some(LAYER_BYTES / 12)).await;
         }
     }
 
-    async fn play_once(&self, smallest_range: Option<u64>) {
-        let image = Image::builder(1).layers(&[self.layer]).build();
+    async fn play_once(&self, image: &Image, smallest_range: Option<u64>) {
         let layer = image.layers()[0].digest().to_owned();
         let mut world = World::with(vec![self.upstream.clone()], |settings| {
             settings[0].credentials = self.credentials.map(|(user, password)| World::credentials(user, password));
         })
         .await;
-        world.upstream().push("a/b", "x", &image);
+        world.upstream().push("a/b", "x", image);
         world.limits.smallest_range = smallest_range;
         world = self.shape(world).await;
         if self.pull == Pull::LayerOfManifest {
