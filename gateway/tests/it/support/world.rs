@@ -633,7 +633,7 @@ pub(crate) fn to_loopback() -> Transport {
 }
 
 /// The client follows no redirects, because tests check them. It does not read the system's certificate authorities,
-/// which takes longer than many tests.
+/// because it only speaks plain HTTP.
 pub(crate) fn client() -> reqwest::Client {
     let builder = reqwest::Client::builder().no_proxy().tls_certs_only([]);
     builder.redirect(reqwest::redirect::Policy::none()).build().unwrap()
