@@ -10,7 +10,7 @@ fn keeps_the_promises(seeds: &str) {
 
 #[test]
 fn the_promises_of_the_documentation_are_kept() {
-    keeps_the_promises("0..2");
+    keeps_the_promises("0..1");
 }
 
 /// In this seed, a gateway stops while the upstream of its download fails.

@@ -1,4 +1,6 @@
 //! Integration tests of `roadstead-state`.
+//!
+//! They are in this package because that one is optimised in every profile, where they take four times as long to compile.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
 mod access;

@@ -209,7 +209,7 @@ fn a_token_is_removed_a_week_after_it_has_expired() {
 #[test]
 fn the_documentation_says_for_each_table_what_removes_its_rows() {
     let page =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/developers/retention.md")).unwrap();
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/developers/retention.md")).unwrap();
     for table in Table::ALL {
         assert!(page.contains(&format!("`{}`", table.name())), "{}", table.name());
     }
