@@ -1,6 +1,6 @@
 //! Integration tests of `roadstead-state`.
 //!
-//! They are in this package because that one is optimised in every profile, where they take four times as long to compile.
+//! `roadstead-state` is optimised in every profile, and so are its own tests. In this package, they compile four times as fast.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
 mod access;
