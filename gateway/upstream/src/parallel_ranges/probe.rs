@@ -19,8 +19,8 @@ use roadstead_storage::read_ahead::{RangeSource, speed};
 /// A download may send extra range requests to test whether more connections are faster. Together they may read at most
 /// the download's size divided by this number.
 const PART_OF_A_DOWNLOAD: u64 = 60;
-/// A download may waste only a limited number of bytes on speed tests and on switching to parallel ranges. A switch may
-/// exceed that limit if it is expected to save more than this time.
+/// A download may waste only a limited number of bytes on speed tests and on switching to parallel ranges. It may
+/// exceed that limit if ranges are expected to save more than this time.
 const LARGE_SAVING: Duration = Duration::from_secs(3);
 /// The threshold for a successful speed test. Each extra connection must add at least this fraction of the original
 /// connection's speed to the host's total speed.
@@ -56,6 +56,11 @@ impl Probes {
         rest: u64,
     ) {
         let Plateau { speeds, ramp, host_before } = plateau;
+        let seconds_left = rest as f64 / speeds.own;
+        // Even the smallest probe is too large a part of a small rest, unless twice the speed would be a large saving.
+        if self.smallest > rest / PART_OF_A_DOWNLOAD && seconds_left / 2.0 <= LARGE_SAVING.as_secs_f64() {
+            return;
+        }
         let wanted = self.smallest.max((speeds.own * ramp.as_secs_f64()) as u64);
         // `least` is the smallest useful size of a speed test: a smaller request would end during TCP slow start. It
         // also serves as an estimate of the bytes in flight, which a switch to parallel ranges would waste.
@@ -64,7 +69,7 @@ impl Probes {
             // The host was faster earlier in this download, so the link has spare capacity. No speed test is run,
             // because packet loss would distort it. Instead, the host is briefly marked as gaining from parallel
             // ranges, and the ranges themselves show whether that is true.
-            let saved_seconds = rest as f64 / speeds.own * (1.0 - speeds.host / before);
+            let saved_seconds = seconds_left * (1.0 - speeds.host / before);
             if least <= self.budget || saved_seconds > LARGE_SAVING.as_secs_f64() {
                 host.record_gain(Speeds { host: before.min(2.0 * speeds.host), ..speeds }, 5 * ramp);
             }

@@ -217,6 +217,18 @@ async fn a_short_rest_stays_on_its_connection_also_where_ranges_help() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_small_body_gets_a_probe_only_if_it_would_take_long() {
+    let requests_at = async |piece_time| {
+        let source = Arc::new(Source { piece_time, ..Source::default() });
+        let small = 0..14 * UNIT;
+        source.ranges.split(source.body(small.clone()), small, &source.host, Arc::clone(&source) as _).count().await;
+        source.requests().len()
+    };
+    assert_eq!(requests_at(|_| 2 * PIECE_TIME).await, 0, "it takes 3 s");
+    assert!(requests_at(|_| 10 * PIECE_TIME).await > 1, "it would take 14 s, so ranges follow the probe");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_download_whose_many_readers_keep_the_gateway_busy_gets_no_ranges() {
     let source = Arc::new(Source { readers: 200, ..Source::default() });
     source.read().await;
