@@ -99,6 +99,42 @@ async fn an_account_is_not_opened_to_anonymous_clients_unasked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_file_that_fails_halfway_leaves_no_account_public() {
+    let console = with_a_private_upstream().await;
+    console.does(&words("registry update default --anonymous-pull"));
+    let refused = "[[upstream]]\nname = 'refused'\nurl = 'http://10.0.0.1'";
+    let url = console.world.upstream.url();
+    let account =
+        format!("[[upstream]]\nname = 'local'\nurl = '{url}'\nusername = 'robot'\npassword_file = 'password'");
+    for change in [
+        "[[registry]]\nname = 'ci'\nanonymous_pull = true\nupstreams = ['refused']",
+        &format!("{account}\n[[registry]]\nname = 'default'\nupstreams = ['refused']"),
+    ] {
+        console.world.write("change.toml", &format!("{refused}\n{change}"));
+        let failure = console.fails(1, &words("apply -f change.toml --keep-private"));
+        assert!(failure.contains("steps were completed"), "{failure}");
+        let doctor = console.types(&["doctor"]).out;
+        assert!(!doctor.contains("needs no token, so its clients can pull all"), "{change}: {doctor}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_list_of_rules_names_those_that_it_deletes() {
+    let console = Console::new().await;
+    let (world, url) = (&console.world, console.world.upstream.url());
+    world.write("group.toml", "[[group]]\npath = 'default'\nrules = []");
+    world.write("upstream.toml", &format!("[[upstream]]\nname = 'local'\nurl = '{url}'\nrules = []"));
+    for (adding, replacing) in [
+        ("rule add", "apply -f group.toml"),
+        ("upstream rules local --set", "apply -f upstream.toml"),
+        ("upstream rules local --set", "upstream rules local --clear"),
+    ] {
+        console.does(&[words(adding), vec!["deny **/evil"]].concat());
+        needs_yes(&console, replacing, "The rule `deny **/evil` is deleted.");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn doctor_names_an_account_that_another_group_uses() {
     let console = with_a_private_upstream().await;
     console.does(&words("group create team"));

@@ -157,10 +157,10 @@ async fn rules_are_set_and_listed() {
     let set =
         console.does(&["upstream", "rules", "local", "--set", "allow library/**", "--set", "deny library/secret:1.*"]);
     assert!(set.contains("library/secret  1.*"), "{set}");
-    console.does(&["upstream", "rules", "local", "--set", "deny old/**"]);
+    console.does(&["upstream", "rules", "local", "--set", "deny old/**", "--yes"]);
     let now = console.json(&["upstream", "rules", "local"]);
     assert_eq!((now.as_array().unwrap().len(), &now[0]["image"]), (1, &"old/**".into()));
-    console.does(&["upstream", "rules", "local", "--clear"]);
+    console.does(&["upstream", "rules", "local", "--clear", "--yes"]);
     assert_eq!(console.json(&["upstream", "rules", "local"]), serde_json::json!([]));
     let add = ["upstream", "add", "new", "http://127.0.0.1:1", "--registry", "1", "--rule", "deny old/**"];
     let new = console.json(&add);

@@ -175,6 +175,12 @@ async fn a_cooldown_does_not_take_back_unasked_what_clients_have_got() {
         assert!(doubts(harmless)[0].is_null(), "{harmless}");
     }
     assert!(console.fails(1, &["rule", "add", "cooldown ** 3d"]).contains("--yes"));
+    let rules = "[[group]]\npath = 'default'\nrules = [{ effect = 'cooldown', image = '**', delay = '3d' }]";
+    for more in ["", "[[registry]]\nname = 'new'"] {
+        let file = console.world.write("rules.toml", &format!("{rules}\n{more}"));
+        assert!(console.fails(1, &["apply", "--file", &file]).contains("It would set 1 tag back"), "{more}");
+    }
+    assert_eq!(served(&console).await, newer);
 
     console.does(&["rule", "add", "cooldown ** 3d", "--yes"]);
     console.does(&["rule", "add", "cooldown ** 2d"]);

@@ -78,6 +78,27 @@ async fn jobs_are_accepted_once_their_provider_or_instance_has_a_rule() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_rule_that_may_admit_strangers_is_saved_only_after_a_question() {
+    let world = World::new().await;
+    let roadstead = world.start();
+    let admin = Visitor::admin(&world, &roadstead).await;
+    let fields = [("name", "SSO"), ("kind", "generic"), ("issuer", "http://127.0.0.1:1"), ("audience", "cache")];
+    let provider = admin.send("/ui/settings/providers", &fields).await.location;
+    admin.send("/ui/settings/gitlab", &[("url", "http://127.0.0.1:1")]).await;
+
+    for (page, field, consequence) in [
+        (provider.as_str(), ("claims", "email = *@example.com"), "email_verified=true"),
+        ("/ui/settings/gitlab", ("project", "**"), "Every account of the provider"),
+    ] {
+        let rules = format!("{page}/rules");
+        assert!(admin.send(&rules, &[field]).await.html.contains(consequence), "{page}");
+        assert!(admin.open(page).await.headline().contains("are refused"));
+        admin.send(&rules, &[field, ("confirmed", "yes")]).await;
+        assert!(admin.open(page).await.headline().contains("are accepted by 1"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_maintainer_sets_the_cleanup_policy_and_reads_which_role_the_rest_takes() {
     let world = World::new().await;
     let roadstead = world.start();

@@ -1,11 +1,16 @@
-//! Describes the changes that give working pulls other images, or let clients without a token pull with an upstream's
-//! account. Commands and forms say so first, and ask for a confirmation.
+//! Describes the changes that delete something, give working pulls other images, or admit more clients than their author
+//! may expect. Commands and forms say so first, and ask for a confirmation.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 
+use super::group::GroupName;
+use super::identity_provider::IdentityProviderKind;
 use super::registry::FullRegistry;
+use super::rule::Rule;
+use super::token::Role;
 use super::upstream::FullUpstream;
 use super::upstream_auth::AuthMethod;
 use super::upstream_spec::UpstreamSpec;
@@ -20,6 +25,43 @@ pub fn publication(registry: &str, upstream: &str) -> String {
 /// The sentence for a change that empties the cache of an upstream.
 pub fn cache_is_lost(upstream: &str) -> String {
     format!("The cached images of `{upstream}` are deleted, also those that it no longer has.")
+}
+
+/// One sentence for each rule that goes if the list `new` replaces `stored`. A changed reason does not count.
+pub fn deleted_rules(stored: &[Rule], new: &[Rule]) -> Vec<String> {
+    let kept: Vec<_> = new.iter().map(Rule::to_string).collect();
+    let deleted = stored.iter().map(Rule::to_string).filter(|rule| !kept.contains(rule));
+    deleted.map(|rule| format!("The rule `{rule}` is deleted.")).collect()
+}
+
+/// The sentence for a token or a claim rule that gives the role admin in `group`.
+pub fn admin_of_all(group: &GroupName) -> String {
+    format!(
+        "The role admin gives full control of all groups, not only of `{group}`; a team needs at most the role maintainer."
+    )
+}
+
+/// What a claim rule allows that its author may not expect. `claims` has a pattern for each name.
+pub fn unexpected_access(
+    kind: IdentityProviderKind,
+    claims: &BTreeMap<String, String>,
+    group: &GroupName,
+    role: Role,
+) -> Vec<String> {
+    let is_for_jobs = kind != IdentityProviderKind::Generic;
+    let mut all = Vec::from_iter((role == Role::Admin && is_for_jobs).then(|| admin_of_all(group)));
+    if claims.values().all(|pattern| pattern.trim_matches(['*', '/']).is_empty()) {
+        all.push(format!("Every account of the provider gets the role {role}."));
+    }
+    if kind == IdentityProviderKind::Kubernetes && role != Role::Reader {
+        all.push("containerd may send these tokens to other registries, which could then change Roadstead.".to_owned());
+    }
+    if claims.contains_key("email") && claims.get("email_verified").is_none_or(|pattern| pattern != "true") {
+        all.push(
+            "People may be able to choose their email address, unless you also require email_verified=true.".to_owned(),
+        );
+    }
+    all
 }
 
 impl FullRegistry {

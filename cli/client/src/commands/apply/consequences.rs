@@ -1,6 +1,6 @@
 //! What the file of `roadstead apply` would publish or delete, in sentences for the confirmation.
 
-use roadstead_api::{FullRegistry, FullUpstream, publication};
+use roadstead_api::{FullRegistry, FullUpstream, deleted_rules, publication};
 use roadstead_cli_common::api::Api;
 use roadstead_proto::text::counted;
 
@@ -17,10 +17,15 @@ pub(super) async fn deletions(api: &Api, desired: &Desired, actual: &ServerState
         let is_it = |one: &&FullUpstream| actual.group(&table.group) == Some(one.group()) && one.name() == table.name;
         if let Some(stored) = actual.upstreams.iter().find(is_it) {
             all.extend(lost_cache(api, stored, &table.all_fields()).await?);
+            all.extend(table.settings.rules.iter().flat_map(|declared| deleted_rules(&stored.rules, declared)));
         }
     }
     for step in &plan.0 {
-        if let Action::ChangeRules { change, .. } = &step.action {
+        if let Action::ChangeRules { group, change } = &step.action {
+            let declared = change.declared.rules.as_deref().unwrap_or_default();
+            let mut managed = actual.rules_of(group).to_vec();
+            managed.retain(|rule| !rule.is_manual_beside(declared));
+            all.extend(deleted_rules(&managed, declared));
             all.extend(change.remove.iter().map(|pin| format!("The rollback `{pin}` ends.")));
         }
     }

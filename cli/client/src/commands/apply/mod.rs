@@ -16,6 +16,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use anyhow::ensure;
+use roadstead_api::{Effect, Rule};
 use roadstead_cli_common::api::Api;
 use serde_json::json;
 
@@ -91,15 +92,18 @@ pub async fn run(
         cell(consequences.join(" "))
     );
     consequences.extend(consequences::deletions(api, &desired, &actual, &plan).await?);
+    // The server tries the rules without the new upstreams and registries. It would miss their hosts and the
+    // replacements that they serve, and report false doubts.
+    let is_incomplete = plan.adds_upstreams_or_registries();
+    let is_wanted = |rule: &Rule, images_in_use: u64| {
+        if is_incomplete { images_in_use > 0 && rule.effect != Effect::Replace } else { images_in_use > 0 || dry_run }
+    };
+    consequences.extend(rules::doubts(api, &desired.rules, &actual, is_wanted).await);
     if dry_run {
-        // The server would try the rules without the new upstreams and registries, and report false doubts.
-        let doubts = if plan.adds_upstreams_or_registries() && !desired.rules.is_empty() {
-            "The rules are checked once the new upstreams and registries exist.\n".to_owned()
-        } else {
-            rules::doubts(api, &desired.rules, &actual).await
-        };
-        let warnings: String = consequences.iter().map(|sentence| cell(sentence) + "\n").collect();
-        say(answer(&plan, false, &(warnings + &doubts + "Nothing was changed: --dry-run.\n")));
+        if is_incomplete && !desired.rules.is_empty() {
+            consequences.push("The rules are checked once the new upstreams and registries exist.".to_owned());
+        }
+        say(answer(&plan, false, &(lines(&consequences) + "Nothing was changed: --dry-run.\n")));
         return Ok(());
     }
     if !consequences.is_empty() && !consent.yes {
@@ -107,12 +111,16 @@ pub async fn run(
     }
     consent.ask(consequences)?;
     execute(api, &desired, &actual, &plan).await?;
-    let mut last = rules::doubts(api, &desired.rules, &actual).await + "Done.\n";
+    let mut last = lines(&rules::doubts(api, &desired.rules, &actual, |_, _| true).await) + "Done.\n";
     if plan.creates_registries() {
         last += "Each server numbers its registries itself: `roadstead registry list` shows the pull prefixes of the new ones.\n";
     }
     say(answer(&plan, true, &last));
     Ok(())
+}
+
+fn lines(sentences: &[String]) -> String {
+    sentences.iter().map(|sentence| cell(sentence) + "\n").collect()
 }
 
 fn answer(plan: &Plan, applied: bool, last: &str) -> CommandOutput {

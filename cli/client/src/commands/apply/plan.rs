@@ -2,6 +2,8 @@
 //!
 //! Additions come before removals, because deleting a registry also deletes its unshared upstreams. To move an upstream
 //! to another registry, the plan must therefore add it there first.
+//!
+//! Any step can fail, and the steps before it stay in force. So no step may publish an account that is private at the end.
 
 use anyhow::{Result, anyhow, bail};
 use roadstead_api::{AuthMethod, FullRegistry, FullRegistryFields, FullUpstream, RegistryFields, pulls_changed_by};
@@ -21,7 +23,7 @@ pub fn plan(desired: &Desired, actual: &ServerState, permission: Permission) -> 
     let planner = Planner { desired, actual, permission };
     planner.check_groups()?;
     planner.check_names()?;
-    let mut steps = planner.registries()?;
+    let mut steps = planner.registries();
     steps.extend(desired.rules.iter().filter_map(|group| rules::teams_step(group, actual)));
     // Rules come after the registries that they name, and before those get new upstreams.
     steps.extend(desired.rules.iter().filter_map(|group| rules::step(group, actual, permission.prune)));
@@ -40,9 +42,13 @@ pub fn plan(desired: &Desired, actual: &ServerState, permission: Permission) -> 
             );
         }
     }
+    for registry in &desired.registries {
+        steps.extend(planner.allow_anonymous_pulls(registry, &steps)?);
+    }
     if permission.prune {
         steps.extend(prune(desired, actual));
     }
+    steps.sort_by_key(|step| !planner.keeps_new_account_private(step));
     Ok(Plan(steps))
 }
 
@@ -104,8 +110,8 @@ impl Planner<'_> {
         self.desired.upstreams.iter().position(|one| self.actual.normalized(&one.group) == group && one.name == name)
     }
 
-    /// Creates missing registries and updates existing ones.
-    fn registries(&self) -> Result<Vec<Step>> {
+    /// Creates missing registries and updates existing ones, but opens none of those to anonymous pulls yet.
+    fn registries(&self) -> Vec<Step> {
         let mut steps = Vec::new();
         for (index, desired) in self.desired.registries.iter().enumerate() {
             let object = self.actual.object("registry", &desired.group, &desired.name);
@@ -124,8 +130,9 @@ impl Planner<'_> {
             let description =
                 difference.field("description", &description, desired.settings.common.description.as_ref());
             let fields = RegistryFields { name: None, description };
-            let mut further = FullRegistryFields {
-                anonymous_pull: difference.field("anonymous_pull", &current.anonymous_pull, anonymous_pull.as_ref()),
+            let closed = anonymous_pull.filter(|is_open| !is_open);
+            let further = FullRegistryFields {
+                anonymous_pull: difference.field("anonymous_pull", &current.anonymous_pull, closed.as_ref()),
                 prefix: difference.field("prefix", &current.prefix.clone().unwrap_or_default(), prefix.as_ref()),
                 official_images: difference.field(
                     "official_images",
@@ -134,18 +141,43 @@ impl Planner<'_> {
                 ),
                 open_shared_upstreams: None,
             };
-            if further.anonymous_pull == Some(true) {
-                for link in &current.registry_upstreams {
-                    if let Some(line) = self.opened(desired, Ref::Known(link.upstream_id))? {
-                        difference.add(&line);
-                        further.open_shared_upstreams = Some(true);
-                    }
-                }
-            }
             let action = Action::UpdateRegistry { id: current.id(), fields, further };
             steps.extend(difference.step(action));
         }
-        Ok(steps)
+        steps
+    }
+
+    /// Opens an existing registry to anonymous pulls, after the `earlier` steps have given it its final upstreams.
+    fn allow_anonymous_pulls(&self, desired: &file::Registry, earlier: &[Step]) -> Result<Option<Step>> {
+        let Some(current) = self.actual.current_registry(&desired.group, &desired.name) else { return Ok(None) };
+        if current.anonymous_pull || desired.settings.access.anonymous_pull != Some(true) {
+            return Ok(None);
+        }
+        let mut difference = ObjectDiff::new(self.actual.object("registry", &desired.group, &desired.name));
+        let further = FullRegistryFields {
+            anonymous_pull: difference.field("anonymous_pull", &false, Some(&true)),
+            open_shared_upstreams: self.permission.open_shared_upstreams.then_some(true),
+            ..FullRegistryFields::default()
+        };
+        for link in &current.registry_upstreams {
+            let stays = earlier.iter().all(|step| step.action != Action::Unlink { link: link.id });
+            if stays && let Some(line) = self.opened(desired, Ref::Known(link.upstream_id))? {
+                difference.add(&line);
+            }
+        }
+        Ok(difference.step(Action::UpdateRegistry { id: current.id(), fields: RegistryFields::default(), further }))
+    }
+
+    /// Whether the step takes an upstream that gets a new account out of a public registry. Such steps come first.
+    fn keeps_new_account_private(&self, step: &Step) -> bool {
+        let gets_account = |stored: &FullUpstream| {
+            let table = self.new_upstream(&stored.group().to_string(), stored.name());
+            table.is_some_and(|index| self.desired.upstreams[index].all_fields().has_new_account(stored))
+        };
+        let public = self.actual.registries.iter().filter(|registry| registry.is_public);
+        let mut links = public.flat_map(|registry| &registry.registry_upstreams);
+        let removed = links.find(|link| step.action == Action::Unlink { link: link.id });
+        removed.and_then(|link| self.actual.upstream(link.upstream_id)).is_some_and(gets_account)
     }
 
     /// The name of an upstream, if it belongs to another group than the registry.

@@ -417,10 +417,14 @@ fn anonymous_pulls_from_an_upstream_of_another_group_need_a_confirmation() {
     assert!(refused(text, &actual).starts_with(opens));
     let confirmed = Permission { open_shared_upstreams: true, ..Permission::default() };
     let opened = "+ registry default/ci: clients without a token can pull from upstream a/b/inner, with its password";
-    assert_eq!(planned(text, &actual, confirmed).lines().last(), Some(opened));
+    assert!(planned(text, &actual, confirmed).lines().any(|line| line == opened));
     // The other way round: it uses the upstream already.
     actual.registries[0] = registry(7, 1, "ci", &[(11, 1), (13, 3)]);
     assert!(refused("[[registry]]\nname = 'ci'\nanonymous_pull = true", &actual).starts_with(opens));
+    assert_eq!(
+        lines("[[registry]]\nname = 'ci'\nanonymous_pull = true\nupstreams = ['hub']", &actual),
+        ["- registry default/ci: upstream inner", "~ registry default/ci: anonymous_pull false -> true"]
+    );
 }
 
 #[test]

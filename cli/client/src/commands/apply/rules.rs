@@ -11,10 +11,10 @@ use super::steps::{Action, Step};
 
 pub(super) fn step(group: &Group, actual: &ServerState, prune: bool) -> Option<Step> {
     let declared = group.rules.as_ref()?;
-    let current = actual.group(&group.path).and_then(|id| actual.rules.get(&id)).cloned().unwrap_or_default();
+    let current = actual.rules_of(&group.path);
     let manual = current.iter().filter(|rule| prune && rule.is_manual_beside(declared));
     let remove = manual.map(Rule::to_string).collect();
-    let managed: Vec<_> = current.into_iter().filter(|rule| prune || !rule.is_manual_beside(declared)).collect();
+    let managed: Vec<_> = current.iter().filter(|rule| prune || !rule.is_manual_beside(declared)).cloned().collect();
     let mut difference = ObjectDiff::new(format!("group {}", shown(&actual.normalized(&group.path))));
     difference.rules(&managed, declared);
     let change = RuleChange { declared: RulesSpec { rules: Some(declared.clone()) }, add: Vec::new(), remove };
@@ -36,23 +36,32 @@ pub(super) fn teams_step(group: &Group, actual: &ServerState) -> Option<Step> {
     difference.step(Action::ChangeTeams { group: group.path.clone(), change: Teams { teams } })
 }
 
-/// Warns of signs of a mistake in the rules that are new. Their upstreams and registries must exist already.
-pub(super) async fn doubts(api: &Api, groups: &[Group], before: &ServerState) -> String {
+/// Warns of signs of a mistake in the rules that are new. `is_wanted` selects them, given a rule and the number of
+/// images in use that it affects.
+pub(super) async fn doubts(
+    api: &Api,
+    groups: &[Group],
+    before: &ServerState,
+    is_wanted: impl Fn(&Rule, u64) -> bool,
+) -> Vec<String> {
     let mut warnings = Vec::new();
     for group in groups {
-        let known = before.group(&group.path).and_then(|id| before.rules.get(&id)).cloned().unwrap_or_default();
+        let known = before.rules_of(&group.path);
         for rule in group.rules.iter().flatten().filter(|rule| !known.contains(rule)) {
             let query = RuleTrialQuery { rule: rule.to_string(), days: None };
             let trial =
                 api.call("check the rule", v1::TRY_GROUP_RULE.id(group.path.as_str().into()).fields(&query)).await;
+            if !is_wanted(rule, trial.as_ref().map_or(0, |trial| trial.images)) {
+                continue;
+            }
             let doubts = match trial.map(Received::into_value) {
                 Ok(trial) if trial.rule == query.rule => trial.doubts,
                 Ok(trial) => [vec![format!("It matches no pull; write `{}`.", trial.rule)], trial.doubts].concat(),
                 Err(error) => vec![format!("It was not checked: {error}")],
             };
-            let warning = |doubt: &String| format!("Warning about `{}`: {}\n", shown(&query.rule), shown(doubt));
+            let warning = |doubt: &String| format!("Warning about `{}`: {}", shown(&query.rule), shown(doubt));
             warnings.extend(doubts.iter().map(warning));
         }
     }
-    warnings.concat()
+    warnings
 }

@@ -82,4 +82,9 @@ impl ServerState {
         let found = self.groups.iter().find(|other| other.id == group);
         found.map_or_else(|| group.to_string(), |group| group.path.clone())
     }
+
+    /// The rules of a group; none if it does not exist yet.
+    pub(super) fn rules_of(&self, group: &str) -> &[Rule] {
+        self.group(group).and_then(|id| self.rules.get(&id)).map_or(&[], Vec::as_slice)
+    }
 }

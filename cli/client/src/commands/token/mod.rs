@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use roadstead_api::endpoints_and_roles::Endpoint;
-use roadstead_api::{GroupName, GroupQuery, Role, Token, TokenSpec, v1};
+use roadstead_api::{GroupName, GroupQuery, Role, Token, TokenSpec, admin_of_all, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::{named, seconds};
 use roadstead_cli_common::exit::progress;
@@ -138,12 +138,6 @@ pub async fn run(api: &Api, command: Command) -> Result {
         }
         Command::Rotate { out } => rotate(api, out.as_deref()).await?,
     })
-}
-
-fn admin_of_all(group: &GroupName) -> String {
-    format!(
-        "The role admin gives full control of all groups, not only of `{group}`; a team needs at most the role maintainer."
-    )
 }
 
 async fn rotate(api: &Api, out: Option<&Path>) -> Result {

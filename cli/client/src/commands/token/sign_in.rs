@@ -8,14 +8,13 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, bail, ensure};
 use roadstead_api::{
     ClaimRuleSpec, GITHUB_ISSUER, GitLab, GitLabChange, GitLabSpec, GroupName, IdentityProviderKind,
-    IdentityProviderSpec, ProjectRule, Role, v1,
+    IdentityProviderSpec, ProjectRule, Role, unexpected_access, v1,
 };
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
 use roadstead_cli_common::text_forms::aligned;
 use serde_json::json;
 
-use super::admin_of_all;
 use crate::consent::Consent;
 use crate::error::{InputError, Result};
 use crate::names::Names;
@@ -138,47 +137,30 @@ async fn list(api: &Api) -> Result {
     Ok(CommandOutput::new(text, json!({ "identity_providers": providers, "claim_rules": rules, "gitlab": gitlab })))
 }
 
-/// What a rule allows that its author may not expect.
-fn consequences(Flags { kind, claims, group, role, .. }: &Flags) -> Vec<String> {
-    let value = |wanted: &str| claims.iter().find(|(name, _)| name == wanted).map(|(_, pattern)| pattern.as_str());
-    let mut all = Vec::from_iter((*role == Role::Admin && *kind != Kind::Oidc).then(|| admin_of_all(group)));
-    if claims.iter().all(|(_, pattern)| pattern.trim_matches(['*', '/']).is_empty()) {
-        all.push(format!("Every account of the provider gets the role {role}."));
-    }
-    if *kind == Kind::Kubernetes && *role != Role::Reader {
-        all.push("containerd may send these tokens to other registries, which could then change Roadstead.".to_owned());
-    }
-    if value("email").is_some() && value("email_verified") != Some("true") {
-        all.push(
-            "People may be able to choose their email address, unless you also require email_verified=true.".to_owned(),
-        );
-    }
-    all
-}
-
 async fn add(api: &Api, flags: Flags) -> Result<()> {
-    flags.consent.ask(consequences(&flags))?;
-    let Flags { kind, claims, issuer, audience, name, jwks_url, group: group_id, role, .. } = flags;
+    let Flags { kind, claims, issuer, audience, name, jwks_url, group: group_id, role, consent } = flags;
     let issuer = issuer.or_else(|| (kind == Kind::Github).then(|| GITHUB_ISSUER.to_owned()));
     let issuer = issuer.ok_or_else(|| InputError::Invalid("name the URL of the provider with --issuer".to_owned()))?;
-    let kind = match (kind, &claims[..]) {
-        (Kind::GitlabJob, [(name, project)]) if name == "project" => {
-            return add_project(api, issuer, ProjectRule { project: project.clone(), group_id, role }).await;
-        }
-        (Kind::GitlabJob, _) => {
-            bail!(InputError::Invalid("a job token has one claim, as in project=shop/**".to_owned()))
-        }
-        (Kind::Gitlab, _) => IdentityProviderKind::GitLab,
-        (Kind::Github, _) => IdentityProviderKind::GitHub,
-        (Kind::Kubernetes, _) => IdentityProviderKind::Kubernetes,
-        (Kind::Oidc, _) => IdentityProviderKind::Generic,
-    };
     let number = claims.len();
     let claims = BTreeMap::from_iter(claims);
     ensure!(
         claims.len() == number,
         InputError::Invalid("a claim is named twice; add one rule for each value".to_owned())
     );
+    let is_job_token = kind == Kind::GitlabJob;
+    let kind = match kind {
+        Kind::Gitlab | Kind::GitlabJob => IdentityProviderKind::GitLab,
+        Kind::Github => IdentityProviderKind::GitHub,
+        Kind::Kubernetes => IdentityProviderKind::Kubernetes,
+        Kind::Oidc => IdentityProviderKind::Generic,
+    };
+    consent.ask(unexpected_access(kind, &claims, &group_id, role))?;
+    if is_job_token {
+        let Some(project) = claims.get("project").filter(|_| number == 1).cloned() else {
+            bail!(InputError::Invalid("a job token has one claim, as in project=shop/**".to_owned()))
+        };
+        return add_project(api, issuer, ProjectRule { project, group_id, role }).await;
+    }
     let audience = audience.unwrap_or_else(|| api.url().to_owned());
     let providers = api.call("list the identity providers", v1::LIST_IDENTITY_PROVIDERS).await?;
     let stored = providers.iter().find(|one| (&one.settings.issuer, &one.settings.audience) == (&issuer, &audience));

@@ -10,9 +10,9 @@ mod rules;
 use std::ffi::OsString;
 
 use anyhow::bail;
-use roadstead_api::cache_is_lost;
 use roadstead_api::{
-    ConnectionTestFields, FullRegistry, FullUpstream, GroupName, GroupQuery, RuleList, UpstreamSpec, v1, v4,
+    ConnectionTestFields, FullRegistry, FullUpstream, GroupName, GroupQuery, RuleList, UpstreamSpec, cache_is_lost,
+    deleted_rules, v1, v4,
 };
 use roadstead_proto::text::shell_word;
 use serde_json::json;
@@ -156,6 +156,8 @@ pub enum Command {
         /// Remove all rules
         #[arg(long, conflicts_with = "set")]
         clear: bool,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -299,15 +301,17 @@ pub async fn run(
                 ),
             };
         }
-        Command::Rules { upstream, set, clear: false } if set.is_empty() => {
+        Command::Rules { upstream, set, clear: false, .. } if set.is_empty() => {
             let upstream = identify::<FullUpstream>(api, &upstream).await?;
             let action = format!("show the rules of upstream {upstream}");
             rules::output(api.list(action, v1::LIST_RULES.id(upstream.id)).await?)
         }
-        Command::Rules { upstream, set, .. } => {
+        Command::Rules { upstream, set, consent, .. } => {
             let rules = rules::parse(&set)?;
             let upstream = own_upstream(api, &upstream).await?;
             let action = format!("replace the rules of upstream {upstream}");
+            let stored = api.list(&action, v1::LIST_RULES.id(upstream.id)).await?;
+            consent.ask(deleted_rules(&stored, &rules))?;
             let list = RuleList { rules, if_updated_at: None };
             rules::output(api.call(action, v1::REPLACE_RULES.id(upstream.id).fields(&list)).await?)
         }
