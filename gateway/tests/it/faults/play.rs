@@ -204,14 +204,14 @@ impl Case {
             if self.timeout != TimeoutKind::Short {
                 pause_time();
             }
-            self.upstream.bandwidth.per_connection = Some(LAYER_BYTES);
+            self.upstream.bandwidth.per_connection = Some(LAYER_BYTES / 4);
             if matches!(self.store_kind, StoreKind::Directory) && self.room {
                 self.store_kind = StoreKind::BucketAndDisk(FaultyStore::in_memory());
             } else if matches!(self.store_kind, StoreKind::BucketAndDisk(_)) {
                 // Its fault has been removed.
                 return;
             }
-            self.play_once(&image, Some(LAYER_BYTES / 12)).await;
+            self.play_once(&image, Some(LAYER_BYTES / 32)).await;
         }
     }
 
@@ -255,6 +255,9 @@ impl Case {
         let again = world.get(&path).await;
         assert_eq!((again.status, again.digest()), (StatusCode::OK, digest.clone()), "{}: the next pull", self.fault);
         wait_until_idle(&world).await;
+        if smallest_range.is_some() && self.faults.is_empty() {
+            assert!(world.upstream().counters().ranged() > 1, "{}: the download was not split", self.fault);
+        }
 
         // After a drain no temporary file is left, and a new start serves the stored content.
         world.stop().await;
