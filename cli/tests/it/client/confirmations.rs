@@ -135,6 +135,19 @@ async fn a_new_list_of_rules_names_those_that_it_deletes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_rule_that_could_not_be_tried_needs_yes_unless_its_registry_is_new() {
+    let console = Console::new().await;
+    let file = "[[registry]]\nname = 'new'\n[[group]]\npath = 'default'\n\
+                rules = [{ effect = 'deny', image = '**/evil', registry = 'new' }]";
+    console.world.write("new.toml", file);
+    console.does(&words("apply -f new.toml"));
+
+    // The trial refuses a pattern with the server's address and a pull prefix.
+    console.world.write("untried.toml", &file.replace("}]", "}, { effect = 'deny', image = 'localhost/all/**' }]"));
+    needs_yes(&console, "apply -f untried.toml", "It was not checked");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn doctor_names_an_account_that_another_group_uses() {
     let console = with_a_private_upstream().await;
     console.does(&words("group create team"));

@@ -95,8 +95,8 @@ pub async fn run(
     // The server tries the rules without the new upstreams and registries. It would miss their hosts and the
     // replacements that they serve, and report false doubts.
     let is_incomplete = plan.adds_upstreams_or_registries();
-    let is_wanted = |rule: &Rule, images_in_use: u64| {
-        if is_incomplete { images_in_use > 0 && rule.effect != Effect::Replace } else { images_in_use > 0 || dry_run }
+    let is_wanted = |rule: &Rule, may_affect_pulls: bool| {
+        if is_incomplete { may_affect_pulls && rule.effect != Effect::Replace } else { may_affect_pulls || dry_run }
     };
     consequences.extend(rules::doubts(api, &desired.rules, &actual, is_wanted).await);
     if dry_run {

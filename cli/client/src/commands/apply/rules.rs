@@ -8,6 +8,7 @@ use super::diff::ObjectDiff;
 use super::file::Group;
 use super::server_state::ServerState;
 use super::steps::{Action, Step};
+use crate::find::Named as _;
 
 pub(super) fn step(group: &Group, actual: &ServerState, prune: bool) -> Option<Step> {
     let declared = group.rules.as_ref()?;
@@ -36,13 +37,13 @@ pub(super) fn teams_step(group: &Group, actual: &ServerState) -> Option<Step> {
     difference.step(Action::ChangeTeams { group: group.path.clone(), change: Teams { teams } })
 }
 
-/// Warns of signs of a mistake in the rules that are new. `is_wanted` selects them, given a rule and the number of
-/// images in use that it affects.
+/// Warns of signs of a mistake in the rules that are new. `is_wanted` selects them, given a rule and whether it may
+/// affect images in use.
 pub(super) async fn doubts(
     api: &Api,
     groups: &[Group],
     before: &ServerState,
-    is_wanted: impl Fn(&Rule, u64) -> bool,
+    is_wanted: impl Fn(&Rule, bool) -> bool,
 ) -> Vec<String> {
     let mut warnings = Vec::new();
     for group in groups {
@@ -51,7 +52,12 @@ pub(super) async fn doubts(
             let query = RuleTrialQuery { rule: rule.to_string(), days: None };
             let trial =
                 api.call("check the rule", v1::TRY_GROUP_RULE.id(group.path.as_str().into()).fields(&query)).await;
-            if !is_wanted(rule, trial.as_ref().map_or(0, |trial| trial.images)) {
+            // If the trial fails, only a rule whose registries do not exist yet is known to affect nothing.
+            let has_registry = before.registries.iter().any(|registry| {
+                before.group(&group.path) == Some(registry.group())
+                    && rule.registry.as_deref().is_none_or(|only| only == registry.name())
+            });
+            if !is_wanted(rule, trial.as_ref().map_or(has_registry, |trial| trial.images > 0)) {
                 continue;
             }
             let doubts = match trial.map(Received::into_value) {
