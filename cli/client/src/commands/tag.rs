@@ -13,6 +13,7 @@ use roadstead_proto::image_reference::with_reference;
 use roadstead_proto::text::Note;
 
 use super::rule;
+use crate::consent::Consent;
 use crate::error::Result;
 use crate::find::{ImageNames, Named as _};
 use crate::output::{CommandOutput, cell, time};
@@ -45,6 +46,8 @@ pub enum Command {
         /// Why; the audit log shows it
         #[arg(long, value_name = "TEXT")]
         reason: Option<Note>,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -81,8 +84,10 @@ pub async fn run(api: &Api, command: Command) -> Result {
     }
     let group = GroupName::Id(registry.group());
     let mut digest = None;
-    if let Command::Release { digest, reason, .. } = &command {
-        let release = vec![format!("{}@{}", explained.name, held_digest(&explained, digest.as_ref())?)];
+    if let Command::Release { digest, reason, consent, .. } = &command {
+        let digest = held_digest(&explained, digest.as_ref())?;
+        consent.ask(skipped_checks(&explained, digest))?;
+        let release = vec![format!("{}@{digest}", explained.name)];
         let change =
             VerdictChange { release, reason: reason.as_ref().map(Note::to_string), ..VerdictChange::default() };
         api.call("release the digest", v1::CHANGE_VERDICTS.id(group).fields(&change)).await?;
@@ -156,6 +161,16 @@ fn held_digest<'a>(explained: &'a Explanation, start: Option<&String>) -> Result
             name(explained)
         )
     })
+}
+
+/// The sentence for a release that does more than end a cooldown.
+fn skipped_checks(explained: &Explanation, digest: &str) -> Option<String> {
+    // Only the history of a tag tells which checks a digest has passed.
+    let Some(seen) = explained.by_rules.history.iter().find(|seen| seen.digest == digest) else {
+        return Some(format!("Clients then get {digest}, even if it fails a required check."));
+    };
+    let check = seen.missing_check.as_ref()?;
+    Some(format!("Clients then get {digest}, although it has not passed the check `{check}`."))
 }
 
 /// The pin that a subcommand adds, if any.

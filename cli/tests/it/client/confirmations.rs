@@ -135,6 +135,29 @@ async fn a_new_list_of_rules_names_those_that_it_deletes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn owned_names_are_not_left_to_other_upstreams_unasked() {
+    let console = Console::new().await;
+    let upstream = "[[upstream]]\nname = 'inner'\nurl = 'https://inner.example'\nowns = ['platform/**', 'tools/**']";
+    let registry = "[[registry]]\nname = 'default'\nupstreams = ['inner', 'local']";
+    console.world.write("owning.toml", &format!("{upstream}\n{registry}"));
+    console.world.write("fewer.toml", &upstream.replace("'platform/**', ", ""));
+    console.world.write("unlinked.toml", &registry.replace("'inner', ", ""));
+    for (line, names) in [
+        ("upstream update inner --owns tools/**", "platform/**"),
+        ("apply -f fewer.toml", "platform/**"),
+        ("upstream unlink inner", "platform/**, tools/**"),
+        ("apply -f unlinked.toml", "platform/**, tools/**"),
+        ("upstream delete inner", "platform/**, tools/**"),
+    ] {
+        console.does(&words("apply -f owning.toml"));
+        needs_yes(&console, line, &format!("may then serve the names {names}, which `inner` owns now."));
+    }
+    console.does(&words("apply -f owning.toml"));
+    console.does(&words("upstream update inner --owns platform/** --owns tools/** --owns more/**"));
+    console.does(&words("upstream unlink local"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_rule_that_could_not_be_tried_needs_yes_unless_its_registry_is_new() {
     let console = Console::new().await;
     let file = "[[registry]]\nname = 'new'\n[[group]]\npath = 'default'\n\

@@ -188,6 +188,44 @@ async fn a_cooldown_does_not_take_back_unasked_what_clients_have_got() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_rule_does_not_refuse_unasked_an_image_in_use_that_it_does_not_name() {
+    let console = Console::new().await;
+    console.world.pull(&console.roadstead, TAG).await;
+    let name = console.world.full_name("library/demo");
+    let warning = format!("It would refuse 1 image in use at once, such as {name}");
+    let doubts = |rule| console.json(&["rule", "try", rule])["doubts"].to_string();
+    console.until(|| doubts("cooldown ** 3d strict").contains(&warning)).await;
+    for harmless in ["deny library/demo", "deny other/**", "deny ** from 2100-01-01", "warn **"] {
+        assert_eq!(doubts(harmless), "[]", "{harmless}");
+    }
+    console.does(&["rule", "add", "cooldown ** 3d"]);
+    for rule in ["deny **", "cooldown ** 3d strict"] {
+        assert!(console.fails(1, &["rule", "add", rule]).contains("It would refuse 1 image"), "{rule}");
+    }
+    assert_eq!(served(&console).await, console.world.image.digest());
+
+    console.does(&["rule", "add", "cooldown ** 3d strict", "--yes"]);
+    assert_eq!(console.world.get(&console.roadstead, "manifests/1").await.status(), 403);
+    console.does(&["rule", "add", "cooldown ** 2d strict"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_release_does_not_skip_a_check_unasked() {
+    let (console, newer) = with_moved_tag().await;
+    console.does(&["rule", "add", "cooldown ** 3d strict", "--yes"]);
+    console.does(&["rule", "add", "require ** passes signed", "--yes"]);
+    let by_digest = format!("library/demo@{newer}");
+    for (image, warning) in [(IMAGE, "has not passed the check `signed`"), (&by_digest, "fails a required check")] {
+        let refused = console.fails(1, &["tag", "release", image]).split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(refused.contains(warning) && refused.contains(&newer), "{refused}");
+    }
+    assert!(console.json(&["tag", "history", IMAGE])["history"][0]["verdict"].is_null());
+
+    console.does(&["tag", "release", IMAGE, "--yes"]);
+    assert_eq!(served(&console).await, newer);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_roll_back_selects_no_held_image() {
     let (console, _) = with_moved_tag().await;
     console.does(&["rule", "add", "cooldown ** 3d"]);

@@ -85,6 +85,19 @@ impl FullUpstream {
         let public = public.filter(|_| fields.has_new_account(self));
         public.map(|one| publication(&one.common.name, &self.common.name)).collect()
     }
+
+    /// The sentence for a change after which this upstream owns only the patterns in `kept`. The names of the other
+    /// patterns are then open to dependency confusion.
+    pub fn lost_ownership(&self, kept: &[String]) -> Option<String> {
+        let lost: Vec<_> = self.owns.iter().filter(|pattern| !kept.contains(pattern)).map(String::as_str).collect();
+        (!lost.is_empty()).then(|| {
+            format!(
+                "Other upstreams, even public ones, may then serve the names {}, which `{}` owns now.",
+                lost.join(", "),
+                self.common.name
+            )
+        })
+    }
 }
 
 impl UpstreamSpec {

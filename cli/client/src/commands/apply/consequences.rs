@@ -18,7 +18,15 @@ pub(super) async fn deletions(api: &Api, desired: &Desired, actual: &ServerState
         if let Some(stored) = actual.upstreams.iter().find(is_it) {
             all.extend(lost_cache(api, stored, &table.all_fields()).await?);
             all.extend(table.settings.rules.iter().flat_map(|declared| deleted_rules(&stored.rules, declared)));
+            all.extend(table.settings.owns.as_ref().and_then(|kept| stored.lost_ownership(kept)));
         }
+    }
+    for table in &desired.registries {
+        let Some(current) = actual.current_registry(&table.group, &table.name) else { continue };
+        let kept = upstreams(Some(table), Some(current), actual);
+        let linked = current.registry_upstreams.iter().filter_map(|link| actual.upstream(link.upstream_id));
+        let unlinked = linked.filter(|one| !kept.contains(&(actual.path(one.group()), one.name())));
+        all.extend(unlinked.filter_map(|one| one.lost_ownership(&[])));
     }
     for step in &plan.0 {
         if let Action::ChangeRules { group, change } = &step.action {

@@ -15,12 +15,14 @@ pub(super) async fn of_deletion(api: &Api, upstream: &Identified) -> Result<Vec<
     let users: Vec<_> = stored.registry_upstreams.iter().map(|link| name(link.registry_id)).collect();
     let mut all = vec![format!("Upstream {upstream} is deleted, with its password and its cached images.")];
     all.extend(users.first().map(|_| format!("These registries lose its images: {}.", joined(&users))));
+    all.extend(users.first().and_then(|_| stored.lost_ownership(&[])));
     Ok(all)
 }
 
 pub(super) async fn of_update(api: &Api, stored: &FullUpstream, fields: &UpstreamSpec) -> Result<Vec<String>> {
     let mut all = stored.published_by_update(fields, &names::all(api).await?);
     all.extend(lost_cache(api, stored, fields).await?);
+    all.extend(fields.owns.as_ref().and_then(|kept| stored.lost_ownership(kept)));
     Ok(all)
 }
 

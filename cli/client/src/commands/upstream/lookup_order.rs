@@ -60,9 +60,11 @@ pub(super) async fn add(
 }
 
 /// Removes an upstream from a registry.
-pub(super) async fn remove(api: &Api, upstream: &str, registry: Option<&str>) -> Result {
+pub(super) async fn remove(api: &Api, upstream: &str, registry: Option<&str>, consent: Consent) -> Result {
     let (upstream, registry, before) = selected(api, upstream, registry).await?;
     let id = link(&upstream, &before)?;
+    let all = names::all::<FullUpstream>(api).await?;
+    consent.ask(all.iter().find(|one| one.id() == upstream.id).and_then(|one| one.lost_ownership(&[])))?;
     let action = format!("remove upstream {upstream} from registry {registry}");
     api.call(action, v4::DELETE_LINK.id(id)).await?;
     let text = format!("Removed upstream {upstream} from registry {registry}.\n");

@@ -133,6 +133,8 @@ pub enum Command {
         /// The registry, by number or name [default: number 1, or the only one that the token sees]
         #[arg(long)]
         registry: Option<String>,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Change the position of an upstream in the lookup order of a registry
     Move {
@@ -233,7 +235,9 @@ pub async fn run(
         Command::Link { upstream, registry, open_shared_upstreams, consent } => {
             lookup_order::add(api, &upstream, registry.as_deref(), open_shared_upstreams, consent).await?
         }
-        Command::Unlink { upstream, registry } => lookup_order::remove(api, &upstream, registry.as_deref()).await?,
+        Command::Unlink { upstream, registry, consent } => {
+            lookup_order::remove(api, &upstream, registry.as_deref(), consent).await?
+        }
         Command::Move { upstream, position, registry } => {
             lookup_order::move_to(api, &upstream, position, registry.as_deref()).await?
         }

@@ -10,7 +10,7 @@ use roadstead_api::{
 };
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{Group, GroupId, Registry};
-use roadstead_proto::configuration::rule::{Rule, RulesError};
+use roadstead_proto::configuration::rule::{Effect, Rule, RulesError};
 use roadstead_proto::day::Day;
 use roadstead_proto::records::checks::CHECKS_KEPT;
 use roadstead_proto::records::statistics::{PullersQuery, Series, StatisticsQuery};
@@ -120,14 +120,28 @@ async fn try_group_rule(call: ReportCall, query: RuleTrialQuery) -> Result<Reply
     let report = RuleTrialReport::of_group(&configuration, &group, &rule, unchecked, call.now());
     let mut trial = run_trial(&call, &query, Some(group.id), report).await?;
     trial.doubts.extend(check.doubts(&rule, &trial.refused).await);
-    trial.doubts.extend(tags_set_back(&call, &configuration, &group, &rule, &trial).await);
-    if rule.check.is_some() && trial.images > 0 && rule.is_in_force(call.now()) {
-        trial.doubts.push(format!(
+    if trial.images > 0 && rule.is_in_force(call.now()) {
+        trial.doubts.extend(images_refused(&rule, &trial));
+        trial.doubts.extend(images_held(&call, &configuration, &group, &rule, &trial).await);
+    }
+    Reply::json(&trial)
+}
+
+/// The sentence for a rule that refuses images in use which it does not name.
+fn images_refused(rule: &Rule, trial: &RuleTrial) -> Option<String> {
+    if rule.check.is_some() {
+        return Some(format!(
             "The check is missing for {} in use, whose pulls would be refused at once. With `from DATE`, workers check them first.",
             counted(trial.images, "image")
         ));
     }
-    Reply::json(&trial)
+    let example = trial.refused.first().filter(|_| rule.effect == Effect::Deny && rule.image.as_str().contains('*'))?;
+    Some(refusal(trial.images, &example.image))
+}
+
+fn refusal(images: u64, example: &str) -> String {
+    let images = counted(images, "image");
+    format!("It would refuse {images} in use at once, such as {example}. With `from DATE`, it warns until then.")
 }
 
 /// The full names and tags whose last pulled digest has not passed the check of a rule.
@@ -146,33 +160,41 @@ async fn unchecked_tags(
     Ok(pulled.filter(|(_, pulls)| pulls.last().is_some_and(is_unchecked)).map(|(image, _)| image).collect())
 }
 
-/// Names the tags that a new cooldown would set back: clients have got a new digest by them within its delay.
-async fn tags_set_back(
+/// Names the images in use that a new cooldown would hold, because clients first got them within its delay. A strict
+/// cooldown refuses a name that has no older image. Otherwise the tag goes back to an earlier image, if it has one.
+async fn images_held(
     call: &ReportCall,
     configuration: &Configuration,
     group: &Group,
     rule: &Rule,
     trial: &RuleTrial,
-) -> Option<String> {
-    let is_held_already = group.rules.to_vec().iter().any(|old| old.has_subject_of(rule) && old.delay >= rule.delay);
-    let delay = rule.delay.filter(|_| rule.is_in_force(call.now()) && !is_held_already)?;
-    let pulled = pulls_by_tag(call, configuration, group.id).await.ok()?;
-    let moved = |image: &DeniedImage| {
-        let pulls = pulled.get(&(image.image.clone(), image.tag.clone()))?;
-        let last = &pulls.last()?.digest;
-        let first = |is_last| {
-            let pulls = pulls.iter().filter(|one| (one.digest == *last) == is_last);
+) -> Vec<String> {
+    let Some(delay) = rule.delay else { return Vec::new() };
+    let as_long = group.rules.filtered(|old| old.has_subject_of(rule) && old.delay >= rule.delay).to_vec();
+    let begins_to_refuse = rule.strict && !as_long.iter().any(|old| old.strict);
+    let pulled = pulls_by_tag(call, configuration, group.id).await.unwrap_or_default();
+    let (mut refused, mut set_back) = (BTreeSet::new(), BTreeSet::new());
+    for DeniedImage { image, tag, .. } in &trial.refused {
+        let Some(pulls @ [.., last]) = pulled.get(&(image.clone(), tag.clone())).map(Vec::as_slice) else { continue };
+        let is_new = |time: &_| *time >= call.now().before(delay);
+        let [first_of_last, first_of_others] = [true, false].map(|is_last| {
+            let pulls = pulls.iter().filter(|one| (one.digest == last.digest) == is_last);
             pulls.filter_map(|one| Time::parse(one.first_at.as_str())).min()
-        };
-        let name = format!("{}:{}", image.image, image.tag.as_ref()?);
-        (first(true)? >= first(false)?.max(call.now().before(delay))).then_some(name)
-    };
-    let names: BTreeSet<_> = trial.refused.iter().filter_map(moved).collect();
-    Some(format!(
-        "It would set {} back to an earlier image at once, such as {}.",
-        counted(names.len() as u64, "tag"),
-        names.first()?
-    ))
+        });
+        let Some(first_of_last) = first_of_last.filter(is_new) else { continue };
+        let name = tag.as_ref().map_or_else(|| format!("{image}@{}", last.digest), |tag| format!("{image}:{tag}"));
+        if begins_to_refuse && (tag.is_none() || first_of_others.as_ref().is_none_or(is_new)) {
+            refused.insert(name);
+        } else if as_long.is_empty() && tag.is_some() && first_of_others.is_some_and(|other| other <= first_of_last) {
+            set_back.insert(name);
+        }
+    }
+    let refused = refused.first().map(|example| refusal(refused.len() as u64, example));
+    let set_back = set_back.first().map(|example| {
+        let tags = counted(set_back.len() as u64, "tag");
+        format!("It would set {tags} back to an earlier image at once, such as {example}.")
+    });
+    refused.into_iter().chain(set_back).collect()
 }
 
 /// The group's recent pulls of each full name and tag, the oldest first.
