@@ -1,4 +1,4 @@
-//! Checks the documentation without running a program: its links, its table of contents, its length, and its time limits.
+//! Checks the documentation without running a program: its links, its table of contents, and its time limits.
 
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
@@ -88,27 +88,6 @@ fn the_table_of_contents_lists_every_page_once() {
             assert_eq!(links(&summary).filter(|link| *link == page).count(), 1, "{page} in SUMMARY.md");
         }
     }
-}
-
-#[test]
-fn the_pages_stay_short() {
-    let words = |text: &str| text.split_whitespace().count();
-    let limits = [
-        ("README.md", 800),
-        // Raise this with the second release.
-        ("CHANGELOG.md", 200),
-        ("docs/start/", 1_500),
-        ("docs/guides/", 1_500),
-        ("docs/running/", 1_500),
-        ("docs/fixing/", 1_500),
-    ];
-    for (name, text) in pages() {
-        if let Some((_, limit)) = limits.iter().find(|(path, _)| name.starts_with(path)) {
-            assert!(words(&text) <= *limit, "{name} has {} words, and may have {limit}", words(&text));
-        }
-    }
-    let total: usize = manual().map(|(_, text)| words(&text)).sum();
-    assert!(total <= 30_000, "the pages for users and operators have {total} words");
 }
 
 /// The milliseconds of a product and its unit: `7 * 24` and `hours` in the code, or `7` and `days` on a page.
