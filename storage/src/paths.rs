@@ -97,9 +97,23 @@ pub(crate) fn parse_segment(path: &Path) -> Option<SegmentName> {
 /// The folder of all backups.
 pub(crate) const BACKUPS: &str = "backups";
 
-/// Names a backup by the second in which it began, in UTC: `2027-01-15T080000Z`.
+/// Identifies a backup by the second in which it began, in UTC, and by its kind: `2027-01-15T080000Z` for a scheduled
+/// backup, or `2027-01-15T080000Z-manual`. Names are ordered by time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct BackupName(Timestamp);
+pub struct BackupName {
+    time: Timestamp,
+    kind: BackupKind,
+}
+
+/// Why a backup was written. Each kind is retained separately.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum BackupKind {
+    Scheduled,
+    /// An admin requested it.
+    Manual,
+    /// A digest was recalled, or a recall was undone.
+    Recall,
+}
 
 /// One object of a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -110,20 +124,45 @@ pub struct BackupPart {
     pub is_last: bool,
 }
 
+impl BackupKind {
+    const ALL: [Self; 3] = [Self::Scheduled, Self::Manual, Self::Recall];
+
+    fn suffix(self) -> &'static str {
+        match self {
+            Self::Scheduled => "",
+            Self::Manual => "-manual",
+            Self::Recall => "-recall",
+        }
+    }
+}
+
 impl BackupName {
-    pub fn at(time: Timestamp) -> Self {
-        Self(Timestamp(time.0 / 1000 * 1000))
+    pub fn new(time: Timestamp, kind: BackupKind) -> Self {
+        Self { time: Timestamp(time.0 / 1000 * 1000), kind }
     }
 
     pub fn time(self) -> Timestamp {
-        self.0
+        self.time
+    }
+
+    pub fn kind(self) -> BackupKind {
+        self.kind
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let (time, suffix) = text.split_at(text.find('Z')? + 1);
+        let kind = BackupKind::ALL.into_iter().find(|kind| kind.suffix() == suffix)?;
+
+        let with_colons = [time.get(..13)?, time.get(13..15)?, time.get(15..)?].join(":");
+        let since_epoch = humantime::parse_rfc3339(&with_colons).ok()?.duration_since(UNIX_EPOCH).ok()?;
+        Some(Self::new(Timestamp(since_epoch.as_secs() * 1000), kind))
     }
 }
 
 impl fmt::Display for BackupName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(self.0.0));
-        f.write_str(&time.to_string().replace(':', ""))
+        let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(self.time.0));
+        write!(f, "{}{}", time.to_string().replace(':', ""), self.kind.suffix())
     }
 }
 
@@ -131,12 +170,7 @@ impl FromStr for BackupName {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let parse = || {
-            let time =
-                humantime::parse_rfc3339(&[text.get(..13)?, text.get(13..15)?, text.get(15..)?].join(":")).ok()?;
-            Some(Self(Timestamp(time.duration_since(UNIX_EPOCH).ok()?.as_secs() * 1000)))
-        };
-        parse().ok_or("the name of a backup is its time, such as 2027-01-15T080000Z")
+        Self::parse(text).ok_or("expected a backup name, such as 2027-01-15T080000Z or 2027-01-15T080000Z-manual")
     }
 }
 
@@ -261,7 +295,8 @@ mod tests {
         let hex = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
         assert_eq!(object_path(&key).as_ref(), format!("sha256/{hex}.42"));
         assert_eq!(checksums_path(&key).as_ref(), format!("sha256/{hex}.42.sums"));
-        let part = BackupPart { backup: BackupName::at(Timestamp(1_800_000_000_999)), number: 3, is_last: true };
+        let backup = BackupName::new(Timestamp(1_800_000_000_999), BackupKind::Scheduled);
+        let part = BackupPart { backup, number: 3, is_last: true };
         assert_eq!(parse_backup_part(&"backups/2027-01-15T080000Z/3.last".into()), Some(part));
         assert_eq!(upload_path(&key, "abc").as_ref(), format!("uploads/sha256/{hex}.42/ba7816bf8f01cfea"));
     }

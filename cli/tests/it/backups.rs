@@ -39,8 +39,8 @@ async fn fill(world: &World, server: &Roadstead, admin: &str) -> String {
     let (_, created) = run(world, server, admin, &["token", "create", "runner"]);
     // One backup may have begun before.
     for _ in 0..2 {
-        let before = server.logged_so_far().matches("wrote a backup").count();
-        until("a backup is written", || server.logged_so_far().matches("wrote a backup").count() > before).await;
+        let before = backups_written(server);
+        until("a backup is written", || backups_written(server) > before).await;
     }
     created.split_whitespace().find(|word| word.starts_with("rst_")).unwrap().to_owned()
 }
@@ -110,7 +110,7 @@ async fn a_damaged_backup_is_named_and_a_restore_takes_the_one_before() {
 async fn invented_backups_neither_stop_nor_displace_the_real_ones() {
     let world = World::new().await;
     let server = Roadstead::start(world.serve(&[&["--upstream", &world.upstream_arg()][..], &OFTEN].concat()));
-    let written = || server.logged_so_far().matches("wrote a backup").count();
+    let written = || backups_written(&server);
     until("a backup is written", || written() > 0).await;
     for minutes in 20..40 {
         let time = std::time::SystemTime::now() + std::time::Duration::from_secs(minutes * 60);
@@ -188,4 +188,47 @@ async fn a_cluster_that_has_lost_all_nodes_is_restored_by_the_file_of_a_gateway(
     assert!(run(world, &gateway, &token, &["registry", "list"]).0);
     gateway.stop();
     node.process.stop();
+}
+
+fn backups_written(server: &Roadstead) -> usize {
+    server.logged_so_far().matches("wrote a backup").count()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_recall_of_an_incident_survives_a_restore() {
+    let world = World::new().await;
+    let server = Roadstead::start(world.serve(&["--upstream", &world.upstream_arg()]));
+    let digests = ["1", "2"].map(|digit| format!("sha256:{}", digit.repeat(64)));
+    for (earlier, digest) in digests.iter().enumerate() {
+        let (_, output) = run(&world, &server, &world.admin_token(), &["image", "recall", digest, "--reason", "bad"]);
+        until(&output, || server.logged_so_far().matches("Z-recall").count() > earlier).await;
+    }
+    server.kill();
+    std::fs::remove_dir_all(world.data("node")).unwrap();
+
+    let server = Roadstead::start(world.serve(&["--restore"]));
+    for digest in &digests {
+        let (_, output) = run(&world, &server, &world.admin_token(), &["image", "who", digest]);
+        assert!(output.contains("was recalled"), "{output}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn manual_backups_displace_only_each_other() {
+    let world = World::new().await;
+    let server = Roadstead::start(world.serve(&OFTEN));
+    until("scheduled backups are written", || backups_written(&server) >= 2).await;
+    server.stop();
+    let mut scheduled = files(&world.data("blobs/backups"));
+    scheduled.retain(|part| part.ends_with("0.last"));
+
+    let server = Roadstead::start(world.serve(&["--backup-interval", "0s"]));
+    for _ in 0..8 {
+        assert!(run(&world, &server, &world.admin_token(), &["backup"]).0);
+    }
+
+    let mut kept = files(&world.data("blobs/backups"));
+    kept.retain(|part| part.ends_with("0.last"));
+    assert!(scheduled.iter().all(|part| kept.contains(part)), "{kept:?}");
+    assert_eq!(kept.len(), scheduled.len() + 6, "{kept:?}");
 }

@@ -94,7 +94,6 @@ pub struct AccessServices {
 pub struct ReportServices {
     pub session: Arc<Session>,
     pub statistics: Arc<Statistics>,
-    pub backups: Arc<Backups>,
     pub audit_reader: Arc<AuditReader>,
     pub stories: Arc<StoryLog>,
     /// This gateway's bookkeeping for the object store: how full it is, and which objects are being read.

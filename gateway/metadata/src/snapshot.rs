@@ -1,6 +1,7 @@
 //! The configuration in the form that pulls need: built once per change, read by every pull without a lock.
 
 use std::collections::{BTreeSet, HashMap};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
 use roadstead_proto::configuration::Configuration;
@@ -15,7 +16,7 @@ use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::team::Teams;
 use roadstead_proto::configuration::token::{Token, TokenHash};
 use roadstead_proto::configuration::upstream::{Credentials, SourceId, Upstream};
-use roadstead_proto::configuration::verdict::Verdicts;
+use roadstead_proto::configuration::verdict::{Verdict, VerdictKind, Verdicts};
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::image::namespace::{HUB, Namespace};
@@ -45,6 +46,8 @@ pub struct Snapshot {
     pub claim_rules: HashMap<ClaimRuleId, ClaimRule>,
     /// The GitLab instance whose job tokens are accepted.
     pub gitlab: Option<GitLabInstance>,
+    /// Changes whenever someone recalls a digest or undoes a recall, in any group.
+    pub recalls_fingerprint: u64,
 }
 
 /// Tokens issued by Roadstead. The index by hash finds a token presented by a client. The index by ID finds the token
@@ -283,6 +286,7 @@ impl Snapshot {
                 linked.push(if registry.group == view.upstream.group { Arc::clone(view) } else { of_other_group() });
             }
         }
+        let recalls_fingerprint = recalls_fingerprint(&configuration.verdicts);
         let verdicts_of = Verdicts::by_group(configuration.verdicts);
         Self {
             revision: configuration.revision,
@@ -304,8 +308,19 @@ impl Snapshot {
             identity_providers: configuration.identity_providers,
             claim_rules: configuration.claim_rules.into_iter().map(|rule| (rule.id, rule)).collect(),
             gitlab: configuration.gitlab,
+            recalls_fingerprint,
         }
     }
+}
+
+fn recalls_fingerprint(verdicts: &[Verdict]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for verdict in verdicts {
+        if verdict.kind == VerdictKind::Recalled && verdict.cause.is_none() {
+            (verdict.group, verdict.digest, verdict.at.0).hash(&mut hasher);
+        }
+    }
+    hasher.finish()
 }
 
 /// Builds the names under which registries or upstreams appear in logs and metrics, by ID. Each item of `objects` is an

@@ -78,7 +78,6 @@ pub(super) fn api_services(services: &Services) -> api::Services {
         reports: Arc::new(api::ReportServices {
             session: Arc::clone(&services.fetch.session),
             statistics: Arc::clone(&services.statistics),
-            backups: Arc::clone(&services.backups),
             audit_reader: Arc::clone(&services.audit_reader),
             stories: Arc::clone(&services.stories),
             objects: Arc::clone(&objects),

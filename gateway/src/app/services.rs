@@ -354,8 +354,8 @@ fn open_audit(
 }
 
 fn backups(config: &Config, fetch: &FetchServices, owner: BucketOwner, keyring: &Arc<Keyring>) -> Backups {
-    let FetchServices { session, clock, metrics, .. } = fetch.clone();
-    Backups::new(owner, session, Arc::clone(keyring), clock, metrics.upkeep, config.backup_interval)
+    let FetchServices { session, snapshots, clock, metrics, .. } = fetch.clone();
+    Backups::new(owner, session, snapshots, Arc::clone(keyring), clock, metrics.upkeep, config.backup_interval)
 }
 
 fn clock_check(fetch: &FetchServices, clock: Arc<ReferenceClock>) -> ClockCheck {

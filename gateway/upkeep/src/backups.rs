@@ -7,10 +7,11 @@
 //! A backup is ignored unless the cluster's secret key decrypts it, because anyone with write access to the store can
 //! create objects that look like backups.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::io::{self, Read as _, Write};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use flate2::Compression;
@@ -18,6 +19,7 @@ use flate2::read::{GzDecoder, GzEncoder};
 use futures::TryStreamExt as _;
 use parking_lot::Mutex;
 use roadstead_base::secrets::encryption::{Keyring, SealError};
+use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::day::Day;
 use roadstead_proto::limits;
@@ -25,9 +27,9 @@ use roadstead_proto::metadata::{MetaError, SnapshotPieces};
 use roadstead_proto::offload::offload;
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::error::StorageError;
+pub use roadstead_storage::object::BackupKind;
 use roadstead_storage::object::{Backup, BackupName, BackupPart, ClusterObjects};
-use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::store_space::{BucketOwner, OwnerError};
@@ -41,12 +43,13 @@ const PART_BYTES: usize = 8 << 20;
 const OBJECT_MAX_BYTES: u64 = 4 * PART_BYTES as u64;
 /// Pause before a failed backup is tried again. It is long, because each attempt may read the whole metadata.
 const FAILED_BACKUP_PAUSE: Duration = Duration::from_mins(10);
-/// The least time between two backups for [`Backups::request`], so that a series of changes does not displace all others.
-const REQUESTED_BACKUP_PAUSE: Duration = Duration::from_mins(15);
-/// This many of the newest backups are always kept.
+/// How long after a recall its backup begins. A series of recalls then shares one backup, and the gateways have time to
+/// report who pulled the digests.
+const RECALL_BACKUP_DELAY: Duration = Duration::from_secs(5);
+/// This many of the newest backups of each kind are always kept.
 const KEPT_NEWEST: usize = 6;
-/// For this many days, the last backup of each day is kept in addition to the newest ones. A mistake may be noticed
-/// only days later.
+/// For this many days, the last scheduled backup of each day is kept in addition to the newest ones. A mistake may be
+/// noticed only days later.
 const KEPT_DAYS: usize = 7;
 
 /// Why a backup could not be written or read.
@@ -68,10 +71,11 @@ pub enum BackupError {
     Io(#[from] io::Error),
 }
 
-/// Writes backups of the metadata to the object store at an interval, and deletes old ones.
+/// Writes backups of the metadata to the object store on a schedule and after recalls, and deletes old ones.
 pub struct Backups {
     owner: BucketOwner,
     session: Arc<Session>,
+    snapshots: Arc<Snapshots>,
     keyring: Arc<Keyring>,
     clock: Arc<dyn Clock>,
     metrics: UpkeepMetrics,
@@ -80,19 +84,17 @@ pub struct Backups {
     started_at: Instant,
     /// The timestamp of the newest backup that is known to be in the object store. Zero if there is none.
     newest: AtomicU64,
-    /// The backups in the store that this cluster's secret key cannot decrypt. They are remembered so that each is read
-    /// only once.
-    foreign: Mutex<BTreeSet<BackupName>>,
+    /// Whether this cluster's secret key decrypts each backup in the store, so that each is read only once.
+    decryptable: Mutex<BTreeMap<BackupName, bool>>,
     /// Held while a backup is written, because a writer deletes the incomplete backups that it finds.
     writing: tokio::sync::Mutex<()>,
-    is_requested: AtomicBool,
-    wake: Notify,
 }
 
 impl Backups {
     pub fn new(
         owner: BucketOwner,
         session: Arc<Session>,
+        snapshots: Arc<Snapshots>,
         keyring: Arc<Keyring>,
         clock: Arc<dyn Clock>,
         metrics: UpkeepMetrics,
@@ -101,16 +103,15 @@ impl Backups {
         Self {
             owner,
             session,
+            snapshots,
             keyring,
             clock,
             metrics,
             interval,
             started_at: Instant::now(),
             newest: AtomicU64::new(0),
-            foreign: Mutex::default(),
+            decryptable: Mutex::default(),
             writing: tokio::sync::Mutex::default(),
-            is_requested: AtomicBool::new(false),
-            wake: Notify::new(),
         }
     }
 
@@ -135,99 +136,137 @@ impl Backups {
         self.newest().map_or_else(|| self.started_at.elapsed(), |at| self.clock.now().since(at))
     }
 
-    /// Makes this gateway write a backup soon, after a change that a restore must not undo.
-    pub fn request(&self) {
-        self.is_requested.store(true, Ordering::Relaxed);
-        self.wake.notify_one();
-    }
-
-    /// Writes backups when they are due, for ever.
+    /// Writes backups whenever they are due. Returns only if backups are turned off.
     pub async fn run(self: Arc<Self>) {
         let Some(interval) = self.interval else { return };
+        tokio::join!(self.run_schedule(interval), self.follow_recalls());
+    }
+
+    async fn run_schedule(&self, interval: Duration) {
         let pause = limits::CHECK_EVERY.min(interval);
-        let (mut next_attempt, mut next_request) = (Instant::now() + pause, Instant::now());
+        let mut next_attempt = Instant::now() + pause;
         // A process writes its first backup even if the store already has a recent one. That existing backup may date
         // from before a restore or a change of the secret key, or come from another cluster that used the store before.
         let mut has_written = false;
+
         loop {
             has_written &= !self.owner.objects.has_other_owner();
-            // The error is ignored: if the store is unavailable, the attempt to write a backup below reports it.
-            drop(self.find_newest().await);
-            let is_due = !has_written || self.newest().is_none() || self.age() >= interval;
-            let is_requested = Instant::now() >= next_request && self.is_requested.swap(false, Ordering::Relaxed);
-            if is_requested {
-                next_request = Instant::now() + REQUESTED_BACKUP_PAUSE;
-            }
-            if is_requested || (is_due && Instant::now() >= next_attempt && self.session.is_oldest_in_region()) {
-                match self.renew().await {
+            // If the store is unavailable, the attempt to write a backup below reports that.
+            let has_recent = self.has_scheduled_within(interval).await.unwrap_or_else(|_| self.age() < interval);
+            let is_due = !has_written || !has_recent;
+
+            if is_due && Instant::now() >= next_attempt && self.session.is_oldest_in_region() {
+                match self.create(BackupKind::Scheduled).await {
                     Ok(_) => has_written = true,
                     Err(BackupError::Owner(OwnerError::Other { .. })) => {}
                     Err(error) => {
-                        warn!(
-                            error = &error as &dyn std::error::Error,
-                            "the backup of the metadata failed; it is tried again"
-                        );
-                        self.is_requested.fetch_or(is_requested, Ordering::Relaxed);
+                        warn!(error = &error as &dyn Error, "the scheduled backup failed and will be retried");
                         next_attempt = Instant::now() + FAILED_BACKUP_PAUSE.min(interval);
                     }
                 }
             }
+
             self.metrics.backup_age.set(self.age().as_secs());
             self.metrics.backup_interval.set(interval.as_secs());
-            drop(timeout(pause, self.wake.notified()).await);
+            sleep(pause).await;
         }
     }
 
-    /// Whether the cluster's secret key decrypts a backup. A backup that fails to decrypt is remembered and not read
-    /// again. One that cannot be read is tried again next time, because the store may have been unavailable.
-    async fn is_own(&self, backup: &Backup) -> bool {
-        if self.foreign.lock().contains(&backup.name) {
-            return false;
+    /// Writes a backup whenever the recalls change, so that a restore does not bring a compromised image back. This
+    /// follows the configuration instead of the API request, so it covers every region, and requests that broke off.
+    async fn follow_recalls(&self) {
+        let mut backed_up = self.snapshots.current().recalls_fingerprint;
+        let mut delay = RECALL_BACKUP_DELAY;
+
+        loop {
+            self.snapshots.wait_until(|snapshot| snapshot.recalls_fingerprint != backed_up).await;
+            sleep(delay).await;
+            if !self.session.is_oldest_in_region() || self.owner.objects.has_other_owner() {
+                continue;
+            }
+
+            let current = self.snapshots.current().recalls_fingerprint;
+            match self.create(BackupKind::Recall).await {
+                Ok(_) => {
+                    backed_up = current;
+                    delay = RECALL_BACKUP_DELAY;
+                }
+                Err(error) => {
+                    warn!(error = &error as &dyn Error, "the backup after a recall failed and will be retried");
+                    delay = limits::CHECK_EVERY.min(2 * delay);
+                }
+            }
         }
-        match check_key(&self.owner.store, &self.keyring, backup).await {
-            Ok(()) => return true,
+    }
+
+    async fn has_scheduled_within(&self, interval: Duration) -> Result<bool, BackupError> {
+        let backups = self.owner.store.backups().await?;
+        let own = self.select_own(&backups).await;
+        let scheduled = own.iter().find(|backup| backup.name.kind() == BackupKind::Scheduled);
+        Ok(scheduled.is_some_and(|backup| self.clock.now().since(backup.name.time()) < interval))
+    }
+
+    /// Selects the usable backups of this cluster from a listing of the store, and records the time of the newest.
+    async fn select_own<'a>(&self, backups: &'a [Backup]) -> Vec<&'a Backup> {
+        let listed: BTreeSet<BackupName> = backups.iter().map(|backup| backup.name).collect();
+        self.decryptable.lock().retain(|name, _| listed.contains(name));
+
+        let mut own = Vec::new();
+        for backup in usable(backups, self.clock.now()) {
+            if self.is_own(backup).await {
+                own.push(backup);
+            }
+        }
+
+        self.newest.store(own.first().map_or(0, |backup| backup.name.time().0), Ordering::Relaxed);
+        own
+    }
+
+    /// Whether the cluster's secret key decrypts a backup. One that cannot be read is tried again next time, because
+    /// the store may have been unavailable.
+    async fn is_own(&self, backup: &Backup) -> bool {
+        if let Some(&is_own) = self.decryptable.lock().get(&backup.name) {
+            return is_own;
+        }
+
+        let is_own = match check_key(&self.owner.store, &self.keyring, backup).await {
+            Ok(()) => true,
             Err(BackupError::OtherKey | BackupError::Damaged(_)) => {
                 warn!(backup = %backup.name, "the secret key does not open a backup in the store; it does not count");
-                self.foreign.lock().insert(backup.name);
+                false
             }
             Err(error) => {
-                warn!(backup = %backup.name, %error, "a backup in the store cannot be read; it does not count")
+                warn!(backup = %backup.name, %error, "a backup in the store cannot be read; it does not count");
+                return false;
             }
-        }
-        false
-    }
-
-    async fn find_newest(&self) -> Result<(), BackupError> {
-        let backups = self.owner.store.backups().await?;
-        let listed: BTreeSet<BackupName> = backups.iter().map(|backup| backup.name).collect();
-        self.foreign.lock().retain(|name| listed.contains(name));
-        let mut newest = 0;
-        for backup in usable(&backups, self.clock.now()) {
-            if self.newest() == Some(backup.name.time()) || self.is_own(backup).await {
-                newest = backup.name.time().0;
-                break;
-            }
-        }
-        self.newest.store(newest, Ordering::Relaxed);
-        Ok(())
+        };
+        self.decryptable.lock().insert(backup.name, is_own);
+        is_own
     }
 
     /// Writes a backup now, and deletes those that are no longer needed. Returns its name and its size in bytes.
     ///
     /// # Errors
     /// If the metadata or the store is unavailable, or if the store belongs to another cluster.
-    pub async fn renew(&self) -> Result<(BackupName, usize), BackupError> {
+    pub async fn create(&self, kind: BackupKind) -> Result<(BackupName, usize), BackupError> {
         let _writing = self.writing.lock().await;
         self.owner.check().await?;
+
+        // A backup that was damaged since it was last read must not displace an intact one.
+        self.decryptable.lock().retain(|_, is_own| !*is_own);
         // Old backups are also deleted before writing, so that the incomplete ones of failed attempts do not
         // accumulate.
         self.delete_unneeded().await?;
-        let backup = BackupName::at(self.clock.now());
+
+        // A restore takes the last name, so two backups must not share a second.
+        let earliest = self.newest().map_or(Timestamp(0), |newest| newest.after(Duration::from_secs(1)));
+        let backup = BackupName::new(self.clock.now().max(earliest), kind);
         let bytes = write(&self.owner.store, &self.keyring, backup, self.owner.meta.snapshot().await?).await?;
-        if !self.owner.store.backups().await?.iter().any(|one| one.name == backup && one.is_complete()) {
+        if !self.owner.store.backups().await?.iter().any(|listed| listed.name == backup && listed.is_complete()) {
             return Err(BackupError::Displaced);
         }
-        self.foreign.lock().remove(&backup);
+
+        self.decryptable.lock().remove(&backup);
         self.newest.store(backup.time().0, Ordering::Relaxed);
         info!(%backup, bytes, "wrote a backup of the metadata");
         self.delete_unneeded().await?;
@@ -236,12 +275,7 @@ impl Backups {
 
     async fn delete_unneeded(&self) -> Result<(), BackupError> {
         let backups = self.owner.store.backups().await?;
-        let mut own = Vec::new();
-        for backup in usable(&backups, self.clock.now()) {
-            if self.is_own(backup).await {
-                own.push(backup);
-            }
-        }
+        let own = self.select_own(&backups).await;
         for backup in unneeded(&backups, &own) {
             if let Err(error) = self.owner.store.delete(backup).await {
                 warn!(backup = %backup.name, %error, "an old backup cannot be deleted");
@@ -323,20 +357,25 @@ pub async fn check_key(store: &ClusterObjects, keyring: &Keyring, backup: &Backu
 
 /// Selects the backups to delete. `own` lists the complete backups that the current secret key decrypts, newest first.
 ///
-/// A complete backup is deleted only when enough newer ones exist, so some remain even if new backups keep failing. One
-/// that is not in `own` may have been written with an earlier key. It is kept until `own` has newer backups from
-/// `KEPT_DAYS` different days.
+/// A complete backup is deleted only when enough newer ones exist, so some remain even if new backups keep failing.
+/// Every backup expires once scheduled ones from `KEPT_DAYS` different days have followed it. That includes those that
+/// are not in `own`, which may have been written with an earlier key.
 fn unneeded<'a>(backups: &'a [Backup], own: &[&Backup]) -> Vec<&'a Backup> {
-    let mut last_of_days = own.to_vec();
-    last_of_days.dedup_by_key(|backup| Day::of(backup.name.time()));
-    last_of_days.truncate(KEPT_DAYS);
-    let is_unneeded = |backup: &&Backup| match own.iter().position(|own| own.name == backup.name) {
-        Some(newer) => newer >= KEPT_NEWEST && !last_of_days.contains(backup),
-        None => {
-            !backup.is_complete() || last_of_days.get(KEPT_DAYS - 1).is_some_and(|oldest| backup.name < oldest.name)
-        }
-    };
-    backups.iter().filter(is_unneeded).collect()
+    let of_kind = |kind: BackupKind| own.iter().map(|backup| backup.name).filter(move |name| name.kind() == kind);
+
+    let mut daily: Vec<BackupName> = of_kind(BackupKind::Scheduled).collect();
+    daily.dedup_by_key(|name| Day::of(name.time()));
+    daily.truncate(KEPT_DAYS);
+
+    backups
+        .iter()
+        .filter(|backup| !daily.contains(&backup.name))
+        .filter(|backup| {
+            let is_expired = daily.get(KEPT_DAYS - 1).is_some_and(|oldest| backup.name < *oldest);
+            let is_displaced = of_kind(backup.name.kind()).skip(KEPT_NEWEST).any(|name| name == backup.name);
+            !backup.is_complete() || is_expired || is_displaced
+        })
+        .collect()
 }
 
 #[cfg(test)]
@@ -346,7 +385,7 @@ mod tests {
     const HOUR: u64 = 3600 * 1000;
 
     fn backup(hour: u64, parts: &[(u32, bool)]) -> Backup {
-        let name = BackupName::at(Timestamp(hour * HOUR));
+        let name = BackupName::new(Timestamp(hour * HOUR), BackupKind::Scheduled);
         Backup {
             name,
             parts: parts.iter().map(|&(number, is_last)| BackupPart { backup: name, number, is_last }).collect(),
@@ -362,7 +401,7 @@ mod tests {
         let store = roadstead_storage::testing::faulty::FaultyStore::in_memory_bucket().cluster_objects();
         let keyring = Arc::new(Keyring::generate().unwrap());
         let pieces = || (0..3).map(|byte| Ok(vec![byte; PART_BYTES / 2]));
-        let [first, second] = [1, 2].map(|hour| BackupName::at(Timestamp(hour * HOUR)));
+        let [first, second] = [1, 2].map(|hour| BackupName::new(Timestamp(hour * HOUR), BackupKind::Scheduled));
         write(&store, &keyring, first, Box::pin(futures::stream::iter(pieces()))).await.unwrap();
         let broken = pieces().chain([Err(MetaError::Compacted)]);
         write(&store, &keyring, second, Box::pin(futures::stream::iter(broken))).await.unwrap_err();

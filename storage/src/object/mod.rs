@@ -23,7 +23,7 @@ mod upload_concurrency;
 mod verify_blocks;
 mod write;
 
-pub use crate::paths::{BackupName, BackupPart, SegmentName};
+pub use crate::paths::{BackupKind, BackupName, BackupPart, SegmentName};
 pub use audit_log_segments::{Segment, SegmentError, Segments};
 pub use cluster_objects::{Backup, ClusterObjects};
 pub(crate) use error::{ignore_missing, without_object};

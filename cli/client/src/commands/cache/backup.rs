@@ -15,7 +15,7 @@ secret key, and stored beside the images. `roadstead serve --restore` and `roads
 pub async fn run(api: &Api) -> Result {
     let backup = api.call("write a backup", v1::CREATE_BACKUP).await?;
     let text = format!(
-        "Wrote the backup {} ({}) to the object store, which keeps the newest six and the last of each day for a week.\n\nA restore needs that store and the secret key. Keep a copy of the key \
+        "Wrote the backup {} ({}) to the object store, which keeps the newest six manual backups for up to a week.\n\nA restore needs that store and the secret key. Keep a copy of the key \
          on another machine, and of blobs/ if you have no bucket.\n",
         cell(&backup.name),
         size(backup.bytes)

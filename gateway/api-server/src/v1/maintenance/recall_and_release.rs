@@ -95,8 +95,6 @@ async fn change(call: ReportCall, change: VerdictChange) -> Result<Reply, ApiErr
     if !recalled.is_empty() {
         let search = PullersQuery { group: group.map(|id| id.0), to: u64::MAX, ..PullersQuery::default() };
         effects.pulled = pullers(&call, &configuration, &recalled, search).await?;
-        // The gateways have sent their counts by now, so the backup also has who got the digests.
-        call.services.backups.request();
     }
     effects.tags = fallbacks(&call, group, &images.tags, &all, &effects.pulled);
     Reply::json(&effects)

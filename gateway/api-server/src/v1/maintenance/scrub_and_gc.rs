@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use roadstead_api::{Backup, DamagedObject, Garbage, GarbageFields, Scrub, v1};
 use roadstead_proto::metadata::MetaError;
-use roadstead_upkeep::backups::BackupError;
+use roadstead_upkeep::backups::{BackupError, BackupKind};
 use roadstead_upkeep::store_space::{ListedObjects, OwnerError, ScrubError};
 
 use crate::audited_changes::{backed_up, taken_over};
@@ -36,7 +36,8 @@ pub(crate) fn routes() -> Vec<Route> {
 async fn back_up(call: MaintenanceCall) -> Result<Reply, ApiError> {
     let backups = Arc::clone(&call.services.backups);
     // The backup is finished even if the caller stops waiting.
-    let (name, bytes) = match tokio::spawn(async move { backups.renew().await }).await.map_err(ApiError::internal)? {
+    let task = tokio::spawn(async move { backups.create(BackupKind::Manual).await });
+    let (name, bytes) = match task.await.map_err(ApiError::internal)? {
         Ok(written) => written,
         Err(BackupError::Metadata(error) | BackupError::Owner(OwnerError::Metadata(error))) => return Err(error.into()),
         Err(BackupError::Owner(OwnerError::Other { .. })) => {
