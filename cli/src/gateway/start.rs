@@ -71,7 +71,12 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
     let dialer = Dialer::new(cluster.identity.clone());
     let nodes: Vec<String> = cluster.options.nodes.iter().map(ToString::to_string).collect();
     let meta = Arc::new(GrpcMeta::new(nodes.clone(), dialer.clone()));
-    let credentials = JoinCredentials { settings: &settings, key: &key, token: token.as_ref().map(|(token, _)| token) };
+    let credentials = JoinCredentials {
+        settings: &settings,
+        key: &key,
+        token: token.as_ref().map(|(token, _)| token),
+        store: &storage.cluster_objects,
+    };
     let pulls = SharedListener::from(pulls);
     let admin = SharedListener::from(admin);
     let joining = wait_for_cluster::join(&*meta, &credentials, stop);

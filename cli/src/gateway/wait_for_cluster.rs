@@ -8,6 +8,7 @@ use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_storage::object::ClusterObjects;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -16,6 +17,7 @@ use crate::settings::Settings;
 use crate::startup::configure_or_warn::{ConfigureError, Configured, configure, settings_without_effect};
 use crate::startup::initial_registry_and_upstreams;
 use crate::startup::replace_admin_token::{has_other_admin_token, put_admin_token};
+use crate::startup::restore::ensure_no_backup;
 
 /// How often a warning is logged while the gateway waits for a metadata node to answer.
 const WARNING_INTERVAL: Duration = Duration::from_secs(5);
@@ -28,6 +30,8 @@ pub(crate) struct JoinCredentials<'a> {
     pub(crate) key: &'a SecretKey,
     /// The gateway's admin token, if it has one. It replaces the admin token that the cluster has stored.
     pub(crate) token: Option<&'a Secret>,
+    /// The object store, whose backups reveal whether an empty cluster is new or has lost its metadata.
+    pub(crate) store: &'a ClusterObjects,
 }
 
 /// Waits until a metadata node answers, and returns the cluster's configuration. Creates the initial configuration if
@@ -67,7 +71,12 @@ async fn with_quorum(
     stored: Configuration,
 ) -> Result<Configured> {
     credentials.key.prove(&stored)?;
-    let JoinCredentials { settings, key, token } = credentials;
+    let JoinCredentials { settings, key, token, store } = credentials;
+    if stored.groups.is_empty() {
+        let how_to_restore = "stop the nodes, empty their data directories, and run `roadstead cluster restore`";
+        ensure_no_backup(store, &key.keyring, how_to_restore).await?;
+    }
+
     let mut configured = configure(meta, &stored, settings, &key.keyring, *token).await?;
     // Checks a second time that this gateway's key decrypts the stored passwords. Another gateway may have stored the
     // initial configuration meanwhile, with a different key.

@@ -29,7 +29,7 @@ use crate::startup::error::{GATEWAY_FAILED, NODE_FAILED};
 use crate::startup::http_clients::HttpClients;
 use crate::startup::listen::Listeners;
 use crate::startup::replace_admin_token::put_admin_token;
-use crate::startup::restore::{Wanted, restore_if_new};
+use crate::startup::restore::{Wanted, ensure_first_start, ensure_no_backup, restore_if_new};
 use crate::startup::{blob_stores, gateway_config, process_metrics};
 
 /// The validated settings and the HTTP clients from which `roadstead serve` is started.
@@ -62,6 +62,12 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
         Some(wanted) => restore_if_new(wanted, &settings, &directory, &node_config).await?,
         None => None,
     };
+    // The node itself reports a directory that cannot be read.
+    let is_node_new = roadstead_node::is_unused(&node_config.data_dir).unwrap_or(false);
+    if is_node_new {
+        ensure_first_start(&settings, &directory).await?;
+    }
+
     let node_components = roadstead_node::Components { clock: clock.clone(), ..Default::default() };
     let meter = telemetry.meter();
     let id = node_config.node_id;
@@ -88,6 +94,11 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
     // without storing anything.
     let (storage, regions) =
         blob_stores::open(&settings, &directory, &RegionId::default_region(), &key.keyring, &meter).await?;
+    // An earlier start may have created the node and then failed, before it had the right key or bucket.
+    if !is_node_new && stored.groups.is_empty() {
+        let how_to_restore = format!("remove {} and start again with --restore", directory.node().display());
+        ensure_no_backup(&storage.cluster_objects, &key.keyring, &how_to_restore).await?;
+    }
     let (Configured { configuration, warnings }, token) =
         store_configuration(&*meta, &stored, &key, &settings, &directory).await.map_err(explained)?;
 

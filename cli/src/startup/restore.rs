@@ -1,4 +1,5 @@
-//! Downloads a backup of the metadata for `cluster restore`, and restores one for `serve --restore`.
+//! Downloads a backup of the metadata for `cluster restore`, and restores one for `serve --restore`. Also keeps a
+//! server that has lost its metadata from starting without it.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -59,6 +60,10 @@ impl Source {
                 key_file.display()
             );
         };
+        Self::with_keyring(bucket, directory, keyring)
+    }
+
+    fn with_keyring(bucket: Option<Cloud>, directory: PathBuf, keyring: Keyring) -> Result<Self> {
         let name = bucket.as_ref().map_or_else(|| directory.display().to_string(), Cloud::to_string);
         let backend = bucket.map_or(Backend::Local { path: directory }, |bucket| Backend::Cloud(Box::new(bucket)));
         Ok(Self { name, store: open_backups(&backend, &checksum_keys(&keyring))?, keyring })
@@ -130,4 +135,47 @@ pub(crate) async fn restore_if_new(
     Ok(Some(format!(
         "the backup {backup} is restored; the admin token named here replaces the one in that backup. Repeat the recalls and revocations since then, which `roadstead audit --kind change` lists"
     )))
+}
+
+/// [`ensure_no_backup`] for a `serve` whose node has no files yet. This runs before the node creates them, because they
+/// would make a later `--restore` do nothing.
+pub(crate) async fn ensure_first_start(settings: &Settings, directory: &Directory) -> Result<()> {
+    let Some(key) = secret_key::read(&directory.secret_key(), settings.secret_key.as_ref())? else {
+        return Ok(());
+    };
+
+    let source = Source::with_keyring(settings.storage.bucket.clone(), directory.blobs(), key.keyring)?;
+    ensure_no_backup(&source.store, &source.keyring, "start again with --restore, or ROADSTEAD_RESTORE=newest").await
+}
+
+/// Fails if `store` has a backup that `keyring` decrypts, or if that cannot be ruled out. Call this before initialising
+/// empty metadata: a server that has lost its rules and recalls would serve every image that they blocked.
+pub(crate) async fn ensure_no_backup(store: &ClusterObjects, keyring: &Keyring, how_to_restore: &str) -> Result<()> {
+    let backup = find_decryptable(store, keyring).await.context(
+        "the metadata is empty, and the object store cannot be searched for a backup of it; check the storage \
+         settings, and start again when the store is available",
+    )?;
+    let Some(backup) = backup else { return Ok(()) };
+
+    bail!(
+        "the metadata is empty, but the object store has a backup of it ({backup}). Refusing to start without the \
+         rules, recalls and tokens in that backup.\n\
+         To restore it, {how_to_restore}.\n\
+         To start afresh, move the folder `backups` out of the object store (by default `blobs` in the data \
+         directory), start again, and run `roadstead cache take-over`."
+    )
+}
+
+async fn find_decryptable(store: &ClusterObjects, keyring: &Keyring) -> Result<Option<BackupName>, BackupError> {
+    for backup in store.backups().await? {
+        if !backup.is_complete() {
+            continue;
+        }
+        match backups::check_key(store, keyring, &backup).await {
+            Ok(()) => return Ok(Some(backup.name)),
+            Err(BackupError::OtherKey | BackupError::Damaged(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(None)
 }

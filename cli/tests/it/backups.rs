@@ -135,6 +135,7 @@ async fn new_metadata_on_an_old_store_is_named_everywhere_until_it_takes_the_sto
     const NAMED: &str = "belongs to another cluster";
     let world = World::new().await;
     with_lost_metadata(&world).await;
+    std::fs::remove_file(world.data("secret-key")).unwrap();
     let backups = files(&world.data("blobs/backups"));
     let server = Roadstead::start(world.serve(&[&["--upstream", &world.upstream_arg()][..], &OFTEN].concat()));
     let does = |args: &[&str]| run(&world, &server, &world.admin_token(), args);
@@ -170,6 +171,12 @@ async fn a_cluster_that_has_lost_all_nodes_is_restored_by_the_file_of_a_gateway(
     gateway.kill();
     node.process.kill();
     world.upstream.stop().await;
+    std::fs::remove_dir_all(world.path("node-1")).unwrap();
+
+    let empty = cluster.create();
+    let (has_started, said) = ended(cluster.gateway("gw-a", &[&empty]));
+    assert!(!has_started && said.contains("roadstead cluster restore"), "{said}");
+    empty.process.kill();
     std::fs::remove_dir_all(world.path("node-1")).unwrap();
 
     world.write("key", roadstead_testkit::cluster::SECRET_KEY);
@@ -231,4 +238,42 @@ async fn manual_backups_displace_only_each_other() {
     kept.retain(|part| part.ends_with("0.last"));
     assert!(scheduled.iter().all(|part| kept.contains(part)), "{kept:?}");
     assert_eq!(kept.len(), scheduled.len() + 6, "{kept:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_lost_its_metadata_starts_only_after_a_restore_or_without_its_backups() {
+    let world = World::new().await;
+    let token = with_lost_metadata(&world).await;
+
+    // A service manager tries more than once.
+    for _ in 0..2 {
+        let (has_started, output) = ended(world.serve(&[]));
+        assert!(!has_started && output.contains("--restore") && output.contains("To start afresh"), "{output}");
+    }
+
+    let restored = Roadstead::start(world.serve(&["--restore"]));
+    assert!(run(&world, &restored, &token, &["registry", "list"]).0);
+    restored.kill();
+
+    std::fs::remove_dir_all(world.data("node")).unwrap();
+    std::fs::rename(world.data("blobs/backups"), world.path("old-backups")).unwrap();
+    let fresh = Roadstead::start(world.serve(&[]));
+    assert!(!run(&world, &fresh, &token, &["registry", "list"]).0);
+    assert!(run(&world, &fresh, &world.admin_token(), &["cache", "take-over", "--yes"]).0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_start_does_not_hide_the_loss_of_the_metadata() {
+    let world = World::new().await;
+    with_lost_metadata(&world).await;
+
+    std::fs::rename(world.data("blobs"), world.path("right-store")).unwrap();
+    std::fs::create_dir(world.data("blobs")).unwrap();
+    std::fs::write(world.data("blobs/roadstead-store"), "not a store").unwrap();
+    assert!(!ended(world.serve(&[])).0);
+
+    std::fs::remove_dir_all(world.data("blobs")).unwrap();
+    std::fs::rename(world.path("right-store"), world.data("blobs")).unwrap();
+    let (has_started, output) = ended(world.serve(&[]));
+    assert!(!has_started && output.contains("node and start again with --restore"), "{output}");
 }
