@@ -37,6 +37,17 @@ fn tokens(to: To, login: Reply, token: Reply) -> Reply {
     }
 }
 
+/// A registry that asks for a token, and then denies access with a Basic challenge, as Gitea does. Its `/v2/` accepts no password.
+fn gitea(to: To, sent: &str, token_endpoint: Reply) -> Reply {
+    match (to, sent) {
+        (Login | Token, _) => token_endpoint,
+        (_, "") => AskForToken,
+        (Root, "Bearer a") => Pass,
+        (Root, _) => Text(401, "Failed to authenticate user"),
+        _ => AskForPassword,
+    }
+}
+
 /// The beginning of a row, whether credentials are stored, and an upstream that the row describes.
 #[rustfmt::skip]
 const EXAMPLES: &[(&str, bool, Script)] = &[
@@ -47,6 +58,8 @@ const EXAMPLES: &[(&str, bool, Script)] = &[
     ("401 for this repository", false, |to, _| tokens(to, Issue("a"), Issue("a"))),
     ("401 for this repository", true, |to, _| tokens(to, Issue("a"), Code(401, "UNAUTHORIZED"))),
     ("401 for this repository", true, |to, sent| basic(to, sent, Pass, AskForPassword)),
+    ("401 for this repository", true, |to, sent| gitea(to, sent, Issue("a"))),
+    ("401 for this repository", false, |to, sent| gitea(to, sent, Issue("a"))),
     ("403 with the code `DENIED` for this", true, |to, sent| basic(to, sent, Pass, Code(403, "DENIED"))),
     ("403 with the code `DENIED` for this", true, |to, _| tokens(to, Issue("a"), Code(403, "DENIED"))),
     ("its token endpoint gives no token", false, |to, _| tokens(to, Issue("a"), Code(403, "DENIED"))),
@@ -60,6 +73,7 @@ const EXAMPLES: &[(&str, bool, Script)] = &[
     ("no answer in time", false, |_, _| Silence),
     ("the stored credentials", true, |_, _| AskForPassword),
     ("the stored credentials", true, |to, _| open(to, AskForPassword)),
+    ("the stored credentials", true, |to, sent| gitea(to, sent, Text(401, "Failed to authenticate user"))),
     ("the stored credentials", true, |to, _| tokens(to, Code(403, "DENIED"), Code(403, "DENIED"))),
     ("the stored credentials", true, |to, _| if to == Root { AskForPassword } else { Code(404, "NAME_UNKNOWN") }),
     ("any other 401 or 403", false, |_, _| Code(403, "DENIED")),

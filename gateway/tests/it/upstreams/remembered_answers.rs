@@ -207,6 +207,57 @@ async fn an_invented_name_pauses_no_account_where_only_repositories_check_the_pa
     }
 }
 
+/// Responds as Gitea does: it issues tokens, and its `/v2/` accepts no password.
+fn gitea(to: To, sent: &str) -> Reply {
+    match (to, sent) {
+        (_, "") => Reply::AskForToken,
+        (To::Token | To::Login, _) => Reply::Issue("a"),
+        (To::Root, "Bearer a") => Reply::Pass,
+        (To::Root, _) => Reply::Text(401, "Failed to authenticate user"),
+        _ => Reply::Pass,
+    }
+}
+
+/// Like [`gitea`], but the account may not read the requested repository.
+fn gitea_without_access(to: To, sent: &str) -> Reply {
+    if to == To::Repository && !sent.is_empty() { Reply::AskForPassword } else { gitea(to, sent) }
+}
+
+#[tokio::test]
+async fn an_unreadable_repository_does_not_pause_the_upstream_but_a_wrong_password_does() {
+    let world = world().await;
+    let (front, gateway) = Front::start(&world, gitea_without_access).await;
+
+    // The second request starts with the remembered challenge and the cached token.
+    for tag in ["x", "y"] {
+        assert_eq!(world.get_url(&gateway.url(&manifest("private", tag))).await.status, 404, "{tag}");
+    }
+    front.set(gitea);
+    assert_eq!(pull(&world, &gateway, "a").await, 200);
+
+    front.set(|to, sent| match to {
+        To::Token | To::Login => Reply::Text(401, "Failed to authenticate user"),
+        _ => gitea_without_access(to, sent),
+    });
+    assert_eq!(pull(&world, &gateway, "other").await, 502);
+    front.set(gitea);
+    assert_eq!(pull(&world, &gateway, "b").await, 502, "sign-ins are paused");
+}
+
+#[tokio::test]
+async fn a_registry_that_switches_from_tokens_to_basic_authentication_gets_the_password_at_once() {
+    let world = world().await;
+    let (front, gateway) = Front::start(&world, gitea).await;
+    assert_eq!(pull(&world, &gateway, "a").await, 200);
+
+    front.set(|to, sent| match to {
+        To::Token => Reply::Issue("a"),
+        _ if sent.starts_with("Basic ") => Reply::Pass,
+        _ => Reply::AskForPassword,
+    });
+    assert_eq!(world.get_url(&gateway.url("a/tags/list")).await.status, 200);
+}
+
 #[tokio::test]
 async fn a_refused_repository_does_not_renew_the_pause_of_the_password() {
     let world = world().await;

@@ -32,6 +32,7 @@ use crate::protocol::classify_response::{StatusResponse, check_content, is_broke
 use crate::protocol::deadline::Deadline;
 use crate::protocol::deadline::slow_proxy_wait::Preparation;
 use crate::protocol::host_in_errors::host_of;
+use crate::protocol::parse_challenge::Challenge;
 use crate::protocol::redirect_url::{self, RedirectChain, is_redirect};
 use crate::protocol::response_body::TrackedBody;
 use crate::request_kind::{Purpose, RequestKind};
@@ -357,6 +358,13 @@ impl NextRequest<'_> {
         Ok(())
     }
 
+    /// Drops the credentials and the remembered challenge, so that the next response has a current challenge.
+    fn restart_sign_in(&mut self) {
+        self.sign_in.forget_challenge();
+        self.authorization = None;
+        self.sign_ins = 0;
+    }
+
     /// Handles an error response or an authentication challenge. Returns `None` if the request has to be sent again,
     /// for example with a token or as a GET.
     async fn refused(&mut self, response: HttpResponse, password_slot: Option<Slot>) -> Result<Option<UpstreamMiss>> {
@@ -373,6 +381,15 @@ impl NextRequest<'_> {
         let may_be_password = self.sends_password() && response.may_refuse_password();
         if self.original.is_head_probe() && !may_be_password && (sent.is_some() || response.challenge.is_none()) {
             return Ok(Some(UpstreamMiss::NotFound));
+        }
+
+        // The token was obtained with a remembered challenge, and the registry may have switched to Basic
+        // authentication since. Only a request without the token can tell that apart from denied access.
+        let asks_for_password =
+            response.status == StatusCode::UNAUTHORIZED && response.challenge == Some(Challenge::Basic);
+        if asks_for_password && self.sign_ins == 0 && sent.is_some_and(|sent| !sent.is_password()) {
+            self.restart_sign_in();
+            return Ok(None);
         }
 
         if let Some(challenge) =
@@ -400,9 +417,7 @@ impl NextRequest<'_> {
         // The refused token was obtained with the remembered challenge of another repository, which may use a different
         // token service. The request is repeated without a token, to get this repository's own challenge.
         if response.status == StatusCode::FORBIDDEN && sent.is_some_and(|sent| sent.answers.is_borrowed) {
-            self.sign_in.forget_challenge();
-            self.authorization = None;
-            self.sign_ins = 0;
+            self.restart_sign_in();
             return Ok(None);
         }
 

@@ -127,9 +127,14 @@ impl SignIn<'_> {
         let with_others = !is_own || sent.is_some_and(|sent| sent.cached_at.is_none());
         let scope = |challenge: &Challenge| challenge.scope_for(self.repository.as_str(), with_others);
         let asks_for_more = |new: &Challenge| sent.is_some_and(|sent| sent.answers.scope != scope(new));
+        let token_renewal = || sent.filter(|_| is_outdated).map(|token| token.answers.clone());
+
         Ok(match response.challenge.clone().filter(|_| response.status == StatusCode::UNAUTHORIZED) {
             _ if sign_ins > 1 => None,
-            Some(Challenge::Basic) if sent.is_some_and(Authorization::is_password) => None,
+            // A registry that has asked for a token may accept the password only at its token endpoint. Gitea does not
+            // accept it at `/v2/`, yet denies access to a repository with a Basic challenge. Answering that challenge
+            // would make a correct password look wrong.
+            Some(Challenge::Basic) if sent.is_some() => token_renewal(),
             // The first challenge is always answered. A second one is answered only if another token could help: the
             // last token was an outdated one from the cache, has been revoked (`invalid_token`), or has a different
             // scope than the challenge asks for.
@@ -150,7 +155,7 @@ impl SignIn<'_> {
                 let hidden = ping(self.client, self.view, None, self.deadline).await?.filter(|hidden| hidden.is_own);
                 hidden.map(|hidden| SentChallenge { scope: scope(&hidden.challenge), ..hidden })
             }
-            _ => sent.filter(|_| is_outdated).map(|token| token.answers.clone()),
+            _ => token_renewal(),
         })
     }
 
