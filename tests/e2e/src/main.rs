@@ -7,6 +7,7 @@
 mod clients;
 mod cluster;
 mod disks;
+mod gitea;
 mod gitlab;
 mod guides;
 mod load_balancers;

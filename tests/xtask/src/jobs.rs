@@ -64,7 +64,7 @@ pub const JOBS: &[Job] = &[
     ]),
     job("tests", Gate, "the tests that need nothing but cargo", &["cargo test --workspace --locked \"$@\""]),
     job("clients", Gate, "real clients, the guides, the web interface, disks, S3, the simulation, the chief trials of a cluster", &[TOOLS, BUILD, e2e!(
-        "not test(/^(cluster::trials|load_|monitoring|pictures|provider|unusual_|year)|emulated|minio|storage_suite|podman_gets|buildah|act_runs|replace_each_other|real_processes_keep/) \
+        "not test(/^(cluster::trials|gitea|load_|monitoring|pictures|provider|unusual_|year)|emulated|minio|storage_suite|podman_gets|buildah|act_runs|replace_each_other|real_processes_keep/) \
          or test(/trials::(handover|quorum|leader)::|herd::concurrent|leader_is_partitioned/)"
     )]),
 
@@ -92,6 +92,8 @@ pub const JOBS: &[Job] = &[
         "registries with unusual certificates and responses", &[TOOLS, BUILD, e2e!("test(/^unusual_registries::/) and not test(emulated)")]),
     job("clouds", Guards(&["Cargo.lock", "gateway/upstream/", "tests/e2e/src/unusual_registries/clouds.rs", "tests/e2e/clouds.py"]),
         "registries of clouds, whose passwords expire", &[".ci/tools e2e emulators", BUILD, e2e!("test(::clouds::)")]),
+    job("gitea", Guards(&["gateway/upstream/", "gateway/access/src/authentication/identity_providers/", "gateway/ui/src/sign_in/", "cli/src/settings/oidc.rs", "docs/guides/single-sign-on.md", "tests/e2e/src/gitea.rs"]),
+        "Gitea as an upstream and as a single sign-on provider", &[".ci/tools e2e gitea", BUILD, e2e!("test(/^gitea::/)")]),
     job("api", Guards(&["proto/api/", "gateway/api-server/", "clients/python/", ".ci/api", ".ci/lib/"]),
         "the management API against its OpenAPI document, and the Python client", &[TOOLS, BUILD, ".ci/api \"$@\""]),
     job("provider", Guards(&["cli/terraform/", "cli/common/", "gateway/api-server/", "proto/api/", "clients/terraform/", "docs/guides/terraform.md", "tests/e2e/src/provider/"]),
@@ -162,7 +164,7 @@ pub const JOBS: &[Job] = &[
     job("long-benchmarks", Long, "the loss of a leader, and a garbage collection", &["cargo bench --workspace --locked --bench failover --bench collection"]),
     job("advisories", Long, "known vulnerabilities of crates; needs the internet", &[".ci/tools linters", "cargo deny --workspace --locked check advisories"]),
 
-    job("e2e", Task, "the end-to-end tests whose names contain an argument", &[".ci/tools e2e terraform", BUILD, e2e!("not test(/^year::|emulated|minio|act_runs|replace_each_other/)")]),
+    job("e2e", Task, "the end-to-end tests whose names contain an argument", &[".ci/tools e2e terraform", BUILD, e2e!("not test(/^gitea::|^year::|emulated|minio|act_runs|replace_each_other/)")]),
     job("bench", Task, "a benchmark by name: scale, fleet_week, latency, tiered, failover or collection", &[r#"cargo bench --workspace --locked --bench "$1" -- "${@:2}""#]),
     job("first-pulls", Task, "first pulls over real TCP; the arguments are those of loadtest/first-pulls", &["loadtest/first-pulls \"$@\""]),
     job("compare", Task, "Roadstead against other caches; the arguments are those of loadtest/compare", &["loadtest/compare \"$@\""]),
