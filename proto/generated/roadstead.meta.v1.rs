@@ -2610,8 +2610,8 @@ pub struct UpstreamContent {
     pub access: ::core::option::Option<ContentAccess>,
     #[prost(message, optional, tag = "3")]
     pub descriptor: ::core::option::Option<Descriptor>,
-    #[prost(bool, tag = "4")]
-    pub may_share: bool,
+    #[prost(string, repeated, tag = "5")]
+    pub reusable_from: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The object in another region.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -345,6 +345,16 @@ impl Snapshot {
         self.registries.values().flat_map(|registry| &registry.upstreams)
     }
 
+    /// Whether any group that pulls with the address and account of `upstream` may deny `repository` to a client.
+    pub fn any_group_may_deny(&self, upstream: &Upstream, repository: &RepositoryName) -> bool {
+        self.registries.values().filter(|registry| !registry.rules.is_empty()).any(|registry| {
+            registry.upstreams.iter().any(|view| {
+                view.upstream.settings.is_duplicate_of(&upstream.settings)
+                    && registry.rules.may_deny(&view.full_name(repository))
+            })
+        })
+    }
+
     /// The upstream with this id, if any registry uses it.
     pub fn upstream(&self, id: UpstreamId) -> Option<Arc<UpstreamView>> {
         self.registries.values().find_map(|registry| registry.upstream(id).cloned())

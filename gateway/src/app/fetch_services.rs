@@ -91,11 +91,12 @@ impl FetchServices {
     }
 
     pub(super) fn blobs(&self, meta: Arc<dyn MetaStore>, space: SpoolSpace, ranges: Option<ParallelRanges>) -> Blobs {
-        let Self { client, metadata, objects, .. } = self.clone();
+        let Self { client, metadata, objects, snapshots, .. } = self.clone();
         let far_ranges = ranges.is_some().then(|| FarRanges::new(Arc::clone(&client), Arc::clone(&metadata)));
         let region = self.session.region().clone();
         let answer_timeout = self.timeouts.answer;
-        let access = Arc::new(ContentAccessChecker { client, metadata, meta, region, objects, answer_timeout });
+        let access =
+            Arc::new(ContentAccessChecker { client, metadata, meta, snapshots, region, objects, answer_timeout });
 
         let Self { client, metadata, tasks, .. } = self.clone();
         let downloads =

@@ -65,7 +65,7 @@ fn only_content_of_the_current_password_is_shared_whatever_the_clock_showed() {
                 digest: Digest::sha256(content),
                 region: world.region(),
             };
-            read::content(&world.rows, &query, world.revision).unwrap().upstreams[0].may_share
+            !read::content(&world.rows, &query, world.revision).unwrap().upstreams[0].reusable_from.is_empty()
         };
         assert_eq!((may_share(b"earlier"), may_share(b"later")), (false, true));
     }

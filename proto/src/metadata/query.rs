@@ -188,9 +188,10 @@ pub struct UpstreamContent {
     /// The digest's descriptor (media type and size), if a cached manifest of this upstream and repository refers to
     /// the digest.
     pub descriptor: Option<Descriptor>,
-    /// Whether this upstream may reuse content that was downloaded through another upstream. Before reusing it, the
-    /// gateway must check by a HEAD request that this upstream has the digest too.
-    pub may_share: bool,
+    /// Repositories that have the content, and from which this upstream could download it too. Empty if `access` is
+    /// set. Before it reuses the content, the gateway must apply the group rules to these repositories, and confirm
+    /// with a HEAD request that the requested repository has the digest.
+    pub reusable_from: Vec<RepositoryName>,
 }
 
 /// A token with the time of its last use. That time is kept outside the configuration, so that gateways are not

@@ -132,7 +132,7 @@ field_by_field! {
     Indexed { kind, descriptors, other_group }
     ContentQuery { upstreams, repository, digest, region }
     ContentView { revision, location, upstreams, elsewhere }
-    UpstreamContent { upstream, access, descriptor, may_share }
+    UpstreamContent { upstream, access, descriptor, reusable_from }
     EntryQuery { upstream, search, page, per_page, reserved, repository }
     EntryPage { entries, has_next, total, is_cut }
 

@@ -31,8 +31,8 @@ impl BlobTarget {
         self.view.upstream.id == upstream && self.repository == *repository
     }
 
-    /// Whether this request may reuse bytes that were downloaded for `repository` of `upstream`. Even then, this
-    /// request's own upstream must first confirm that it has the blob.
+    /// Whether this request's upstream could itself download from `repository` of `upstream`. This is the first
+    /// condition for reusing the bytes of that download; [`super::content_access`] checks the others.
     pub(super) fn may_share(&self, upstream: &UpstreamView, repository: &RepositoryName) -> bool {
         self.view.upstream.settings.is_duplicate_of(&upstream.upstream.settings)
             && self.view.policy.allows(repository, None)

@@ -4,17 +4,20 @@
 //! manifest that names a digest proves nothing, because any publisher can write one. A HEAD request alone proves as
 //! little, because a server can confirm every digest.
 //!
-//! So two conditions have to hold. First, the upstream must be able to download the same bytes itself: it has the same
-//! address and account, and its rules allow the other repository. Second, a probe must show that this repository has
-//! the blob too. In all other cases the blob is downloaded again, and still stored only once.
+//! So three conditions have to hold. First, the upstream must be able to download the same bytes itself: it has the
+//! same address and account, and its rules allow the other repository. Second, no group rule may deny the other
+//! repository. Third, a probe must show that this repository has the blob too. In all other cases the blob is downloaded
+//! again, and still stored only once.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_proto::cache::entry::ContentKind;
 use roadstead_proto::cache::lease::AccessByHead;
 use roadstead_proto::configuration::registry::RegionId;
 use roadstead_proto::image::media_type::MediaType;
+use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::metadata::MetaStore;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
@@ -45,6 +48,7 @@ pub struct ContentAccessChecker {
     pub metadata: Arc<MetadataCache>,
     /// The metadata store, which records the repositories that may use each stored blob.
     pub meta: Arc<dyn MetaStore>,
+    pub snapshots: Arc<Snapshots>,
     pub region: RegionId,
     pub objects: Arc<StoredObjects>,
     /// How long an upstream may take to answer.
@@ -52,6 +56,23 @@ pub struct ContentAccessChecker {
 }
 
 impl ContentAccessChecker {
+    /// Whether the group rules let `target` reuse bytes that were downloaded for the repository `origin`.
+    ///
+    /// The answer must not depend on the client or the time. Reuse leaves a record that serves every later client of the
+    /// upstream, and that upstreams with the same address and account accept as proof. So a rule that denies `origin` to
+    /// any of those clients prevents reuse for all of them.
+    pub(super) fn group_rules_allow_reuse(&self, target: &BlobTarget, origin: &RepositoryName) -> bool {
+        target.repository == *origin || !self.snapshots.current().any_group_may_deny(&target.view.upstream, origin)
+    }
+
+    /// Whether `target` may use the stored copy of its blob, provided that [`Self::obtain`] succeeds.
+    pub(super) fn may_reuse_stored(&self, target: &BlobTarget, looked_up: &DigestLookup) -> bool {
+        looked_up.unreadable.is_none()
+            && looked_up.reusable_from.iter().any(|(upstream, origin)| {
+                *upstream == target.view.upstream.id && self.group_rules_allow_reuse(target, origin)
+            })
+    }
+
     /// Lets the repository of `target` use a blob that was stored for another repository. Asks the upstream whether the
     /// repository has the blob too, and records that in the metadata. Returns `Here(None)` if the stored bytes cannot
     /// be used, so that the blob has to be downloaded.
@@ -83,6 +104,10 @@ impl ContentAccessChecker {
         if download.admits(target.view.upstream.id, &target.repository) {
             return Admission::Admitted;
         }
+        if !self.group_rules_allow_reuse(target, &download.target.repository) {
+            return Admission::MustDownload;
+        }
+
         let confirmed = match self.probe(target, download.size()).await {
             UpstreamAnswer::Here(Some(size)) => size,
             UpstreamAnswer::Here(None) => return Admission::MustDownload,

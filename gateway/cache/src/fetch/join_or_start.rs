@@ -35,7 +35,7 @@ pub(super) enum SharedBy {
     /// Only the clients of this gateway share the download. Used when the object store fails to read the stored blob.
     Gateway,
     /// Only the clients of one repository on this gateway share the download. Used when the blob is already being
-    /// downloaded for another repository, and the upstream has not confirmed that this repository contains it too.
+    /// downloaded for another repository, and this repository may not read that download.
     Repository,
 }
 
@@ -242,6 +242,8 @@ impl RunningDownloads {
             }
             span.end(guard.download.failure());
             if shared_by == SharedBy::Repository {
+                // A download that was aborted at shutdown has proven nothing, so it has to count as failed.
+                guard.download.abandon();
                 guard.downloads.record_access(&guard.download).await;
             }
         })));

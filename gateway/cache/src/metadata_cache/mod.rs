@@ -252,8 +252,8 @@ impl MetadataCache {
                 if unreadable.is_none() {
                     lookup.known.push((Arc::clone(view), content));
                 }
-            } else if row.may_share && response.location.is_some() && unreadable.is_none() {
-                lookup.may_share.push(row.upstream);
+            } else if response.location.is_some() && unreadable.is_none() {
+                lookup.reusable_from.extend(row.reusable_from.into_iter().map(|origin| (view.upstream.id, origin)));
             }
             self.insert_children(view, repository, row.descriptor.as_slice());
         }

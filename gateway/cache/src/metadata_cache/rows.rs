@@ -41,8 +41,8 @@ pub struct DigestLookup {
     /// and the content's location in the object store.
     pub known: Vec<(Arc<UpstreamView>, AccessibleContent)>,
     /// The upstreams that could reuse the stored copy, but are not yet known to have this digest in the requested
-    /// repository. The copy may be served for such an upstream once it has confirmed that it has the digest.
-    pub may_share: Vec<UpstreamId>,
+    /// repository. Each is paired with a repository that has the copy. `ContentAccessChecker` decides about the reuse.
+    pub reusable_from: Vec<(UpstreamId, RepositoryName)>,
     /// The size of the stored content, even if it was stored for another upstream or repository.
     pub stored_size: Option<u64>,
     /// Identifies the stored object if it is known to be missing or damaged. `known` is then empty.

@@ -1,6 +1,7 @@
 //! Who may pull what.
 
 mod content_access;
+mod denied_layers;
 mod group_limits;
 mod jobs;
 pub(crate) mod rules;

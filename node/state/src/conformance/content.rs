@@ -239,7 +239,7 @@ pub(super) async fn content_is_shared_by_upstreams_that_could_download_it<S: Met
     let bootstrap = Bootstrap { group_path: "default".into(), registry_name: "default".into(), upstreams };
     store.propose(Command::Bootstrap(bootstrap)).await.expect("bootstrap");
     let session = session(store, "gateway-1").await;
-    let may_share = async |id| content(store, &blob(id, "team/app")).await.upstreams[0].may_share;
+    let may_share = async |id| !content(store, &blob(id, "team/app")).await.upstreams[0].reusable_from.is_empty();
     assert!(!may_share(1).await, "nothing is stored yet");
     download(store, session, &blob(1, "library/x")).await;
     for (id, (expected, case, _)) in (1..).zip(&cases) {

@@ -3,6 +3,7 @@
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::RepositoryName;
 
 use super::content_access;
 use crate::rows::{InvalidKey, Rows, RowsError};
@@ -12,53 +13,60 @@ use crate::table::{self, Table};
 /// examined, and this many repositories of each. If the search finds nothing, the blob is downloaded again.
 const EXAMINED_MAX: usize = 32;
 
-/// Whether `upstream` has proven access to the stored blob `digest`. This requires an earlier download of the blob with
-/// the same address and account, from a repository that the rules of `upstream` allow.
+/// The repositories that prove that `upstream` has access to the stored blob `digest`: the blob is cached for them with
+/// the same address and account, and the rules of `upstream` allow them.
 ///
-/// The stored copy is reused without a download only in that case. Otherwise a user could add a malicious upstream that
-/// claims to have every digest, and read other users' private blobs.
-pub(super) fn could_download(rows: &dyn Rows, upstream: &Upstream, digest: &Digest) -> Result<bool, RowsError> {
+/// The stored copy is never reused without such a proof. Otherwise a user could add a malicious upstream that claims to
+/// have every digest, and read other users' private blobs.
+pub(super) fn reusable_from(
+    rows: &dyn Rows,
+    upstream: &Upstream,
+    digest: &Digest,
+) -> Result<Vec<RepositoryName>, RowsError> {
     // The upstream's own repositories are checked first, because most shared layers are found there.
-    if could_download_from(rows, upstream, upstream, digest)? {
-        return Ok(true);
-    }
+    let mut repositories = repositories_at(rows, upstream, upstream, digest)?;
+
     let prefix = table::digest_prefix(digest);
     let mut after = None;
     for _ in 0..EXAMINED_MAX {
+        if repositories.len() >= EXAMINED_MAX {
+            break;
+        }
         let next = rows.scan(Table::References, &prefix, after.as_deref(), 1)?;
-        let Some((key, _)) = next.first() else { return Ok(false) };
+        let Some((key, _)) = next.first() else { break };
         let entry = table::entry_of_reference_key(key).ok_or(InvalidKey(Table::References))?;
-        let other = super::upstream(rows, entry.upstream)?;
-        if let Some(other) = other
-            && other.id != upstream.id
-            && could_download_from(rows, upstream, &other, digest)?
+        if entry.upstream != upstream.id
+            && let Some(other) = super::upstream(rows, entry.upstream)?
         {
-            return Ok(true);
+            repositories.extend(repositories_at(rows, upstream, &other, digest)?);
         }
         after = Some(table::upstream_references_prefix(digest, UpstreamId(entry.upstream.0.saturating_add(1))));
     }
-    Ok(false)
+    Ok(repositories)
 }
 
-fn could_download_from(
+/// The repositories for which `other` has cached the blob, and from which `upstream` could download it too.
+fn repositories_at(
     rows: &dyn Rows,
     upstream: &Upstream,
     other: &Upstream,
     digest: &Digest,
-) -> Result<bool, RowsError> {
+) -> Result<Vec<RepositoryName>, RowsError> {
     if !upstream.settings.is_duplicate_of(&other.settings) {
-        return Ok(false);
+        return Ok(Vec::new());
     }
+
     let policy = upstream.settings.policy();
     let prefix = table::upstream_references_prefix(digest, other.id);
+    let mut repositories = Vec::new();
     for (key, _) in rows.scan(Table::References, &prefix, None, EXAMINED_MAX)? {
         let entry = table::entry_of_reference_key(&key).ok_or(InvalidKey(Table::References))?;
         if policy.allows(&entry.repository, None)
             && content_access(rows, other, &entry.repository, digest)?
                 .is_some_and(|access| !other.settings.was_rotated_after(access.create_revision))
         {
-            return Ok(true);
+            repositories.push(entry.repository);
         }
     }
-    Ok(false)
+    Ok(repositories)
 }

@@ -105,11 +105,16 @@ pub fn content(rows: &dyn Rows, query: &ContentQuery, revision: Revision) -> Res
     for id in &query.upstreams {
         let Some(upstream) = upstream(rows, *id)? else { continue };
         let key = table::content_key(*id, &query.repository, &query.digest);
+        let access = content_access(rows, &upstream, &query.repository, &query.digest)?;
+        let reusable_from = match access {
+            Some(_) => Vec::new(),
+            None => blob_reuse_across_upstreams::reusable_from(rows, &upstream, &query.digest)?,
+        };
         upstreams.push(UpstreamContent {
             upstream: *id,
-            access: content_access(rows, &upstream, &query.repository, &query.digest)?,
+            access,
             descriptor: load(rows, Table::Descriptors, &key)?,
-            may_share: blob_reuse_across_upstreams::could_download(rows, &upstream, &query.digest)?,
+            reusable_from,
         });
     }
     let location = location(rows, &query.digest, &query.region)?;

@@ -11,6 +11,7 @@ use super::patterns::Replacement;
 use super::precedence::precedence;
 use crate::image::name::{Tag, split_host};
 use crate::image::namespace::{HUB, Namespace};
+use crate::image::pattern::PatternInput;
 use crate::limits;
 
 /// The start of a `Warning` header (distribution specification, "Warnings").
@@ -149,6 +150,25 @@ impl GroupRules {
 
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
+    }
+
+    /// Whether requests by digest for the full name `name` may be denied to some client, in some registry, at some
+    /// time. Only an `allow` rule without teams, a registry or dates overrides a less specific `deny` rule here.
+    pub fn may_deny(&self, name: &str) -> bool {
+        let name = PatternInput::new(name);
+        let always_allows = |rule: &Rule| {
+            rule.effect == Effect::Allow
+                && rule.teams.is_empty()
+                && rule.registry.is_none()
+                && rule.from.or(rule.until).is_none()
+        };
+
+        self.by_precedence()
+            .iter()
+            .map(|entry| &entry.rule)
+            .filter(|rule| rule.effect == Effect::Deny || always_allows(rule))
+            .find(|rule| rule.matches_tag(None) && rule.image.matches_input(&name))
+            .is_some_and(|rule| rule.effect == Effect::Deny)
     }
 
     /// The rules without the pins, the most specific first.

@@ -230,7 +230,8 @@ proptest! {
         for (query, consistency) in queries.into_iter().zip([Consistency::Local, Consistency::Linearizable].into_iter().cycle()) {
             assert_round_trip(&ReadRequest { query, consistency });
         }
-        let upstreams = vec![UpstreamContent { upstream: UpstreamId(b), access, descriptor, may_share: fetched }];
+        let reusable_from = if fetched { vec!["team/app".parse().unwrap()] } else { Vec::new() };
+        let upstreams = vec![UpstreamContent { upstream: UpstreamId(b), access, descriptor, reusable_from }];
         assert_round_trip(&ContentView { revision: Revision(a), location, upstreams, elsewhere });
         let registration = Registration { gateway: GatewayId(name.clone()), region, address: name.clone(), version: name };
         let circuits = report.circuits.clone();

@@ -137,7 +137,7 @@ impl Blobs {
         let view = &target.view;
         let looked_up = candidates.looked_up;
         let has_copy = candidates.has_copy(view);
-        if looked_up.unreadable.is_none() && looked_up.may_share.contains(&view.upstream.id) {
+        if self.access.may_reuse_stored(target, looked_up) {
             match self.access.obtain(target, looked_up).await {
                 UpstreamAnswer::Here(content) => {
                     if let Some(source) = content.and_then(|content| BlobSource::stored(&self.objects, view, &content))

@@ -171,7 +171,7 @@ impl LeaseAcquirer {
         if let Some((_, content)) = looked_up.known.first() {
             return UpstreamAnswer::Here(Some(content.clone()));
         }
-        if !looked_up.may_share.contains(&target.view.upstream.id) {
+        if !self.access.may_reuse_stored(target, &looked_up) {
             return UpstreamAnswer::Here(None);
         }
         self.access.obtain(target, &looked_up).await

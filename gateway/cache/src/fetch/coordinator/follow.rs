@@ -184,7 +184,9 @@ impl Follower {
             return Admission::Admitted;
         }
         let view = self.snapshots.current().upstream(*upstream);
-        if !view.is_some_and(|view| target.may_share(&view, repository)) {
+        if !view.is_some_and(|view| target.may_share(&view, repository))
+            || !self.access.group_rules_allow_reuse(target, repository)
+        {
             return Admission::MustDownload;
         }
         if is_begun { Admission::Admitted } else { self.access.confirms(target, size).await }

@@ -249,7 +249,14 @@ impl Prefetcher {
         if !looked_up.known.is_empty() {
             return Outcome::Done("stored");
         }
-        let may_share = looked_up.unreadable.is_none() && looked_up.may_share.contains(&view.upstream.id);
+        let target = BlobTarget {
+            view: Arc::clone(view),
+            repository: repository.clone(),
+            digest: blob.digest,
+            size: Some(blob.size),
+            requester: permit.requester(),
+        };
+        let may_share = access.may_reuse_stored(&target, &looked_up);
         if *scope == Scope::StoredBlobs && !may_share {
             return Outcome::Done("not_needed");
         }
@@ -261,13 +268,6 @@ impl Prefetcher {
         if self.is_paused(PrefetchPause::Store(view.pulling_group()), now) {
             return Outcome::Failed("store_failing");
         }
-        let target = BlobTarget {
-            view: Arc::clone(view),
-            repository: repository.clone(),
-            digest: blob.digest,
-            size: Some(blob.size),
-            requester: permit.requester(),
-        };
         if metadata.failures.get(view, &target.request_key()).is_some() {
             return Outcome::Done("not_here");
         }
