@@ -584,7 +584,7 @@ pub struct CleanupSettings {
     #[prost(bool, tag = "5")]
     pub notify_on_failure: bool,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CleanupPolicy {
     #[prost(uint64, tag = "1")]
     pub group: u64,
@@ -599,7 +599,7 @@ pub struct CleanupPolicy {
     #[prost(uint64, tag = "7")]
     pub updated_at: u64,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CleanupRun {
     #[prost(uint64, tag = "1")]
     pub at: u64,
@@ -609,6 +609,8 @@ pub struct CleanupRun {
     pub deleted_bytes: u64,
     #[prost(uint64, tag = "4")]
     pub unused_since: u64,
+    #[prost(string, repeated, tag = "5")]
+    pub finished_in: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BlobLocation {

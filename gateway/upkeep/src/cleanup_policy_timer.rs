@@ -4,7 +4,6 @@
 //! The metadata store selects the images to delete. It keeps images that are configured as protected, and images that a
 //! rule still serves because it pins a tag or delays its updates.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use roadstead_proto::cache::object::{Evicted, ProtectedImages};
@@ -36,26 +35,23 @@ pub struct AgeLimits {
 impl AgeLimits {
     /// Checks once a minute whether a group's cleanup of old images is due. Never returns.
     pub async fn run(self) {
-        let mut completed = HashMap::new();
         self.clock_check.session.until_fleet_is_known().await;
         loop {
-            if let Err(error) = self.check(&mut completed).await {
+            if let Err(error) = self.check().await {
                 debug!(%error, "the age limits could not be applied: this is tried again");
             }
             tokio::time::sleep(limits::CHECK_EVERY).await;
         }
     }
 
-    /// Runs the cleanups of old images that are due. For each group, `completed` holds the start time of the last
-    /// cleanup that this gateway has finished.
-    async fn check(&self, completed: &mut HashMap<GroupId, Timestamp>) -> Result<(), MetaError> {
+    /// Runs the cleanups that are due, and continues those that this region has not finished.
+    async fn check(&self) -> Result<(), MetaError> {
         let ClockCheck { clock, session, snapshots, .. } = &*self.clock_check;
         if !session.is_oldest_in_region() {
             return Ok(());
         }
         for policy in self.meta.configuration(Consistency::Local).await?.cleanup_policies {
-            let latest = policy.last_run.map(|run| run.at).filter(|_| policy.settings.enabled);
-            if !policy.is_due(clock.now()) && latest.is_none_or(|at| completed.get(&policy.group) == Some(&at)) {
+            if !policy.is_due(clock.now()) && policy.unfinished_run(session.region()).is_none() {
                 continue;
             }
             let group = snapshots.current().group_path(policy.group);
@@ -75,12 +71,15 @@ impl AgeLimits {
             if objects > 0 {
                 info!(group, objects, bytes, "images that exceed the age limit of their group were evicted");
             }
+
+            let previous_start = policy.last_run.as_ref().map(|run| run.at);
             let policies = self.meta.configuration(Consistency::Local).await?.cleanup_policies;
-            if let Some(run) = policies.iter().find(|one| one.group == policy.group).and_then(|one| one.last_run) {
-                completed.insert(policy.group, run.at);
-                if policy.settings.notify_on_success && latest != Some(run.at) {
-                    self.notify(policy.group, run.at).await;
-                }
+            let updated = policies.into_iter().find(|updated| updated.group == policy.group);
+            if let Some(run) = updated.and_then(|updated| updated.last_run)
+                && policy.settings.notify_on_success
+                && previous_start != Some(run.at)
+            {
+                self.notify(policy.group, run.at).await;
             }
         }
         Ok(())

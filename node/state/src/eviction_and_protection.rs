@@ -63,12 +63,12 @@ pub(crate) fn evict_unused(
     confirmed: Timestamp,
 ) -> Result<Outcome, ApplyError> {
     let now = confirmed.min(context.counters.now);
-    let Some(unused_since) = cleanup_settings_and_schedule::begin_run_if_due(context, group, now)? else {
+    let Some(unused_since) = cleanup_settings_and_schedule::begin_run_if_due(context, region, group, now)? else {
         return Ok(Outcome::Evicted(Evicted { is_complete: true, ..Evicted::default() }));
     };
     let order = EvictionOrder::for_age(context, region, group, unused_since, now, EVICTION_STEP)?;
     let (evicted, _) = evict_in_order(context, order, protected)?;
-    cleanup_settings_and_schedule::count_evicted(context, group, evicted)?;
+    cleanup_settings_and_schedule::record_batch(context, region, group, evicted)?;
     Ok(Outcome::Evicted(evicted))
 }
 

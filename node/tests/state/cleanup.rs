@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use roadstead_proto::cache::entry::{ContentKind, EntryRef, Touch};
-use roadstead_proto::cache::object::Evicted;
+use roadstead_proto::cache::object::{EvictObjects, Evicted};
 use roadstead_proto::configuration::cleanup_policy::{Cadence, CleanupPolicy, CleanupSettings, KeepDays};
 use roadstead_proto::configuration::registry::{GroupId, RegionId, RegistryId, UpstreamId};
 use roadstead_proto::image::digest::Digest;
@@ -15,7 +15,7 @@ use roadstead_proto::time::Timestamp;
 use roadstead_state::rows::{Rows as _, RowsMut as _};
 use roadstead_state::table::{self, Table};
 
-use crate::objects::digests;
+use crate::objects::{digests, eviction};
 use crate::rules_and_pins::change_rules;
 use crate::world::{World, by_digest, tag};
 
@@ -183,6 +183,33 @@ fn nothing_is_evicted_between_two_runs_or_by_a_disabled_policy() {
     world.propose(Command::UpdateCleanupPolicy(disable)).unwrap();
     world.advance(30 * DAY);
     assert_eq!(world.clean(), (0, 0));
+}
+
+#[test]
+fn a_finished_run_is_not_repeated() {
+    let (mut world, upstream) = with_daily_cleanup();
+    world.pull_image(upstream, "a", b"manifest", b"layer");
+    world.advance(3 * DAY);
+    assert_eq!(world.run(&step(GROUP, &["group 1 a"], world.now)), (0, 0));
+
+    // A gateway restarts without the protection.
+    world.propose(Command::EvictObjects(EvictObjects { forget_protected: true, ..eviction() })).unwrap();
+    assert_eq!(world.clean(), (0, 0), "the next run is tomorrow");
+
+    world.advance(DAY);
+    assert_eq!(world.clean().0, 2);
+}
+
+#[test]
+fn a_region_continues_a_run_that_another_region_has_finished() {
+    let (mut world, upstream) = with_daily_cleanup();
+    world.pull_image(upstream, "a", b"manifest", b"layer");
+    world.advance(3 * DAY);
+
+    let region = "far".parse().unwrap();
+    let elsewhere = Command::EvictUnused { region, group: GROUP, protected: Vec::new(), confirmed: world.now };
+    assert_eq!(world.run(&elsewhere), (0, 0));
+    assert_eq!(world.clean().0, 2);
 }
 
 #[test]

@@ -415,7 +415,13 @@ fn rows_of_access_usage_and_cleanups() {
         SigningKey { id: SigningKeyId(1), sealed: sealed(), public: [9; 32], created_at, retired_at: Some(updated_at) };
     golden.add(&key);
     golden.add(&LastUse { at: created_at });
-    let run = CleanupRun { at: Timestamp(1), unused_since: Timestamp(4), deleted_objects: 2, deleted_bytes: 3 };
+    let run = CleanupRun {
+        at: Timestamp(1),
+        unused_since: Timestamp(4),
+        deleted_objects: 2,
+        deleted_bytes: 3,
+        finished_in: vec!["eu".parse().unwrap()],
+    };
     let policy = CleanupPolicy {
         group: GroupId(1),
         settings: cleanup(),

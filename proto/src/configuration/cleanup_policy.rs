@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::registry::GroupId;
+use super::registry::{GroupId, RegionId};
 use crate::limits;
 use crate::time::{DAY, Timestamp};
 
@@ -109,7 +109,7 @@ pub struct CleanupPolicy {
     pub updated_at: Timestamp,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CleanupRun {
     /// When the run began.
     pub at: Timestamp,
@@ -119,6 +119,8 @@ pub struct CleanupRun {
     pub deleted_objects: u64,
     /// The size of the evicted manifests and blobs in bytes.
     pub deleted_bytes: u64,
+    /// The regions that have finished the run. Each region evicts from its own object store.
+    pub finished_in: Vec<RegionId>,
 }
 
 impl CleanupPolicy {
@@ -127,6 +129,11 @@ impl CleanupPolicy {
     pub fn is_due(&self, now: Timestamp) -> bool {
         self.next_run_at
             .is_some_and(|due| due <= now || now.after(self.settings.cadence.duration()).age_of(due).is_none())
+    }
+
+    /// The latest run, if the policy is enabled and `region` has yet to finish that run.
+    pub fn unfinished_run(&self, region: &RegionId) -> Option<&CleanupRun> {
+        self.last_run.as_ref().filter(|run| self.settings.enabled && !run.finished_in.contains(region))
     }
 
     /// The cut-off time for a cleanup at `now`: objects whose last recorded use is earlier are to be evicted. `None` if

@@ -148,7 +148,7 @@ field_by_field! {
 
     // Types for the scheduled removal of unused content and obsolete rows.
     CleanupPolicy { group, settings, next_run_at, last_run, created_at, updated_at }
-    CleanupRun { at, unused_since, deleted_objects, deleted_bytes }
+    CleanupRun { at, unused_since, deleted_objects, deleted_bytes, finished_in }
     SweepProgress { day, table, after, confirmed_day }
 
     // Counters, connected gateways, download leases and change notifications.

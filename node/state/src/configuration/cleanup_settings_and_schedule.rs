@@ -2,7 +2,7 @@
 
 use roadstead_proto::cache::object::Evicted;
 use roadstead_proto::configuration::cleanup_policy::{CleanupPolicy, CleanupRun, CleanupSettings};
-use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::registry::{GroupId, RegionId};
 use roadstead_proto::metadata::command::UpdateCleanupPolicy;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
@@ -80,33 +80,44 @@ pub(crate) fn delete(context: &mut Context<'_>, group: GroupId) -> Result<Outcom
 /// Starts a new run of a group's cleanup policy if one is due. Returns the cut-off time of the latest run: objects that
 /// were last used before it are evicted. Returns `None` if nothing is to be evicted.
 ///
-/// A run is never marked as finished. Each region evicts on its own, and repeating the eviction just finds nothing
-/// left.
+/// A region never repeats a run that it has finished. That would evict images that have lost their protection since
+/// then, ahead of the schedule.
 pub(crate) fn begin_run_if_due(
     context: &mut Context<'_>,
+    region: &RegionId,
     group: GroupId,
     now: Timestamp,
 ) -> Result<Option<Timestamp>, ApplyError> {
     let mut policy = policy(context, group)?;
     let Some(unused_since) = policy.unused_since(now) else { return Ok(None) };
     if policy.is_due(now) {
-        policy.last_run = Some(CleanupRun { at: now, unused_since, deleted_objects: 0, deleted_bytes: 0 });
+        policy.last_run =
+            Some(CleanupRun { at: now, unused_since, deleted_objects: 0, deleted_bytes: 0, finished_in: Vec::new() });
         policy.next_run_at = next_run(&policy.settings, now);
         store_policy(context, &policy)?;
     }
     // The cut-off time stored with the last run is compared with the one from the current settings, and the earlier one
     // is used. So a longer retention period applies at once, but a shorter one only from the next run.
-    Ok(policy.last_run.map(|run| run.unused_since.min(unused_since)))
+    Ok(policy.unfinished_run(region).map(|run| run.unused_since.min(unused_since)))
 }
 
-/// Adds a batch of evicted objects to the totals of the group's latest cleanup run.
-pub(crate) fn count_evicted(context: &mut Context<'_>, group: GroupId, evicted: Evicted) -> Result<(), ApplyError> {
+/// Adds a batch of evicted objects to the totals of the group's latest cleanup run. The last batch finishes the run in
+/// `region`.
+pub(crate) fn record_batch(
+    context: &mut Context<'_>,
+    region: &RegionId,
+    group: GroupId,
+    evicted: Evicted,
+) -> Result<(), ApplyError> {
     let mut policy = policy(context, group)?;
     if let Some(run) = &mut policy.last_run
-        && evicted.objects > 0
+        && (evicted.objects > 0 || evicted.is_complete)
     {
         run.deleted_objects += evicted.objects;
         run.deleted_bytes += evicted.bytes;
+        if evicted.is_complete {
+            run.finished_in.push(region.clone());
+        }
         // Gateways are not notified of the new totals, because each of them would reload the whole configuration after
         // every batch of evictions.
         context.store(&policy)?;

@@ -264,7 +264,8 @@ proptest! {
         let tokens = vec![TokenView { token, last_used_at: maybe }];
         assert_round_trip(&QueryResponse::Tokens(tokens));
         assert_query_round_trip(Query::Tokens(maybe.map(|at| GroupId(at.0))));
-        let run = CleanupRun { at: updated_at, unused_since: created_at, deleted_objects: deleted.0, deleted_bytes: deleted.1 };
+        let finished_in = vec!["eu".parse().unwrap()];
+        let run = CleanupRun { at: updated_at, unused_since: created_at, deleted_objects: deleted.0, deleted_bytes: deleted.1, finished_in };
         assert_round_trip(&EntryUse { at: created_at, groups: [GroupId(created_at.0)].into() });
         assert_round_trip(&Children(vec![Digest::Sha256(public), Digest::sha256(&public)]));
         let policy = CleanupPolicy {
