@@ -151,7 +151,10 @@ async fn address_and_rules_are_applied_together() {
 async fn upstreams_with_the_same_name_are_not_exported() {
     let console = declared().await;
     apply(&console, &[]);
-    console.does(&["upstream", "update", "second", "--name", "local"]);
+    // Only GitLab's API accepts a name twice.
+    let url = format!("{}/api/v4/virtual_registries/container/upstreams/2?name=local", console.roadstead.url);
+    let renamed = console.world.client.patch(url).bearer_auth(console.world.admin_token()).send().await.unwrap();
+    assert_eq!(renamed.status(), 200);
     let refused = console.types(&["export"]);
     assert_eq!((refused.code, &*refused.out), (Some(1), ""));
     assert!(

@@ -109,10 +109,12 @@ async fn a_host_gets_a_second_upstream_only_for_another_account() {
     assert!(added.contains("It is asked for the names that begin with all/ghcr.io/."), "{added}");
     assert_eq!(console.json(&add)["id"], 2);
     let file = console.world.write("password", "hunter2");
-    assert_eq!(
-        console.json(&[&add[..], &["--username", "me", "--password-file", &file, "--no-test"]].concat())["id"],
-        3
-    );
+    let account = ["--username", "me", "--password-file", &file, "--no-test"];
+    let refused = console.types(&[&add[..], &account[..]].concat());
+    assert!(refused.code != Some(0) && refused.err.contains("choose another name"), "{refused:?}");
+
+    let add = ["upstream", "add", "ghcr-private", "https://ghcr.io", "--registry", "1"];
+    assert_eq!(console.json(&[&add[..], &account[..]].concat())["id"], 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,6 +5,7 @@ use roadstead_api::{
     UpstreamWithRegistries, v4,
 };
 use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::configuration::upstream::{ApprovedSettings, Upstream, UpstreamSettings, UpstreamUrl};
 use roadstead_proto::metadata::command::Command;
 use roadstead_upstream::transport::private_addresses::on_behalf_of;
@@ -58,22 +59,23 @@ async fn list_of_registry(call: SettingsCall) -> Result<Reply, ApiError> {
 
 async fn create(call: SettingsCall, fields: UpstreamFields) -> Result<Reply, ApiError> {
     let fields = UpstreamSpec { common: fields, ..UpstreamSpec::default() };
-    let (upstream, configuration) = create_upstream(&call, fields).await?;
+    let registry = call.registry_in_path().await?;
+    let settings = new_settings(&call, fields).await?;
+    let (upstream, configuration) = create_upstream(&call, registry.id, settings).await?;
     let positions = UpstreamPosition::list(&configuration, upstream.id);
     let position = positions.into_iter().find(|position| position.registry_id == call.id());
     let registry_upstream = position.ok_or(ApiError::NotFound)?;
     Reply::json(&UpstreamOfRegistry { common: (&upstream).into(), registry_upstream })
 }
 
-/// Creates an upstream and adds it to the registry in the request path, as one atomic change.
+/// Creates an upstream and adds it to a registry, as one atomic change.
 pub(crate) async fn create_upstream(
     call: &SettingsCall,
-    fields: UpstreamSpec,
+    registry: RegistryId,
+    settings: UpstreamSettings,
 ) -> Result<(Upstream, Configuration), ApiError> {
-    let registry = call.registry_in_path().await?;
-    let settings = new_settings(call, fields).await?;
     let at_most = call.common.limits.upstreams_per_registry;
-    let command = Command::CreateUpstream { registry: registry.id, settings, at_most };
+    let command = Command::CreateUpstream { registry, settings, at_most };
     let (id, configuration) = call.save(command).await?;
     Ok((call.upstream(&configuration, id)?, configuration))
 }

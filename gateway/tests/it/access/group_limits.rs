@@ -113,8 +113,9 @@ async fn concurrent_changes_do_not_hide_the_values_of_each_other() {
 #[tokio::test]
 async fn a_record_tells_upstreams_of_the_same_name_apart() {
     let mut office = ManagementWorld::open().await;
-    let twin = json!({ "group_id": 1, "name": "first", "url": "http://127.0.0.1:1" });
+    let twin = json!({ "group_id": 1, "name": "second", "url": "http://127.0.0.1:1" });
     let twin = office.maintainer().post("/api/v1/upstreams", twin).await.id();
+    office.maintainer().patch(&v4(&format!("upstreams/{twin}")), json!({ "name": "first" })).await;
     office.maintainer().put(&format!("{REGISTRY}/upstreams"), json!({ "upstream_ids": [twin] })).await;
     assert_eq!(new_values(&changes(&mut office).await, "upstreams"), ["first (2)"]);
 }

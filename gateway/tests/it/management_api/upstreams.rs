@@ -430,3 +430,22 @@ async fn a_new_token_host_of_a_maintainer_removes_the_stored_credentials() {
     }
     assert_eq!(office.maintainer().patch(path, json!({ "token_host": "https://a.example" })).await.status, 400);
 }
+
+#[tokio::test]
+async fn only_the_gitlab_api_accepts_a_name_twice_in_a_group() {
+    const TAKEN: &str = "is already used by an upstream of this group; choose another name, or update that upstream";
+    let office = ManagementWorld::open().await;
+    let admin = office.admin();
+    office.upstream("taken").await;
+    let other = format!("/api/v1/upstreams/{}", office.upstream("other").await);
+    let linked = json!({ "name": "taken", "url": "http://127.0.0.1:1/new" });
+    let unlinked = |group: u64| json!({ "name": "taken", "url": "http://127.0.0.1:1/new", "group_id": group });
+
+    admin.post("/api/v1/registries/1/upstreams", linked.clone()).await.refused("name", TAKEN);
+    admin.post("/api/v1/upstreams", unlinked(1)).await.refused("name", TAKEN);
+    admin.patch(&other, json!({ "name": "taken" })).await.refused("name", TAKEN);
+
+    assert_eq!(admin.patch(&other, json!({ "name": "other" })).await.status, 200);
+    assert_eq!(admin.post("/api/v1/upstreams", unlinked(2)).await.status, 201);
+    assert_eq!(admin.post(&v4("registries/1/upstreams"), linked).await.status, 201);
+}

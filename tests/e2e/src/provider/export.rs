@@ -22,7 +22,10 @@ fn configure(world: &World) -> Value {
         "stands_for": "quay.io", "token_host": "git.example", "hardened": true, "counterparts": ["a:* = b:1"],
     });
     post(&format!("/api/v1/registries/{registry}/upstreams"), upstream);
-    post("/api/v1/upstreams", json!({ "group_id": group, "name": "twin", "url": "https://b.example" }));
+    let other = post("/api/v1/upstreams", json!({ "group_id": group, "name": "other", "url": "https://b.example" }));
+    // Only GitLab's API accepts a name twice.
+    let other = format!("/api/v4/virtual_registries/container/upstreams/{}", other["id"]);
+    world.api("PATCH", &other, json!({ "name": "twin" }));
     post("/api/v1/registry_upstreams", json!({ "registry_id": registry, "upstream_id": 1 }));
     world.api(
         "PUT",

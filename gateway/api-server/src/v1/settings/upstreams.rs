@@ -3,11 +3,12 @@
 use std::collections::{HashMap, HashSet};
 
 use roadstead_api::{
-    FullUpstream, GroupQuery, PullLimit, UnlinkedUpstreamFields, UpstreamFailure, UpstreamPosition, UpstreamSpec, v1,
+    FullUpstream, GroupQuery, PullLimit, UnlinkedUpstreamFields, UpstreamFailure, UpstreamPosition, UpstreamSpec, spec,
+    v1,
 };
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
-use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::fleet::SourceFailure;
 use roadstead_upstream::health::cluster_failures::FailingSources;
@@ -129,13 +130,26 @@ async fn show(call: SettingsCall) -> Result<Reply, ApiError> {
 /// Updates an upstream. Its address and its rules change atomically, so that a new address is never used with the old
 /// rules.
 async fn update(call: SettingsCall, fields: UpstreamSpec) -> Result<Reply, ApiError> {
+    if let Some(name) = &fields.common.name {
+        let configuration = call.configuration().await?;
+        let upstream = call.upstream(&configuration, call.id())?;
+        let name = spec::name(name)?;
+        if name.as_str() != upstream.settings.name {
+            check_name_is_free(&configuration, upstream.group, name.as_str())?;
+        }
+    }
+
     let (upstream, configuration) = update_upstream(&call, fields).await?;
     reply(&call, &configuration, &upstream)
 }
 
 /// Creates the upstream and its rules in one step, so that it never serves an image before the rules apply.
 async fn create(call: SettingsCall, fields: UpstreamSpec) -> Result<Reply, ApiError> {
-    let (upstream, configuration) = create_upstream(&call, fields.with_default_host_only()).await?;
+    let registry = call.registry_in_path().await?;
+    let settings = new_settings(&call, fields.with_default_host_only()).await?;
+    check_new_name(&call.configuration().await?, registry.group, &settings)?;
+
+    let (upstream, configuration) = create_upstream(&call, registry.id, settings).await?;
     reply(&call, &configuration, &upstream)
 }
 
@@ -143,6 +157,29 @@ async fn create_unlinked(call: SettingsCall, fields: UnlinkedUpstreamFields) -> 
     let group = find_group(&call.configuration().await?, &fields.group_id)?.id;
     call.authorise(group)?;
     let settings = new_settings(&call, fields.settings.with_default_host_only()).await?;
+    check_new_name(&call.configuration().await?, group, &settings)?;
+
     let (id, configuration) = call.save(Command::CreateUnlinkedUpstream { group, settings }).await?;
     reply(&call, &configuration, &call.upstream(&configuration, id)?)
+}
+
+/// Checks the name of a new upstream, unless the group already has one with the same address and account. The state
+/// machine refuses such a duplicate, and clients respond to that refusal by reusing the existing upstream.
+fn check_new_name(configuration: &Configuration, group: GroupId, settings: &UpstreamSettings) -> Result<(), ApiError> {
+    if configuration.upstreams.iter().any(|other| other.group == group && other.settings.is_duplicate_of(settings)) {
+        return Ok(());
+    }
+    check_name_is_free(configuration, group, &settings.name)
+}
+
+/// Refuses a name that an upstream of the group already has, because commands and files refer to upstreams by name. The
+/// state machine cannot enforce this, since GitLab's API allows duplicate names.
+fn check_name_is_free(configuration: &Configuration, group: GroupId, name: &str) -> Result<(), ApiError> {
+    if configuration.upstreams.iter().any(|other| other.group == group && other.settings.name == name) {
+        return Err(ApiError::field(
+            "name",
+            "is already used by an upstream of this group; choose another name, or update that upstream",
+        ));
+    }
+    Ok(())
 }

@@ -88,7 +88,10 @@ async fn add(visit: &Visit, registry_id: u64, public: &KnownRegistry, existing: 
         username: credential("username"),
         password: credential("password").map(Secret::new),
     };
-    let common = UpstreamFields { connection, name: Some(public.name.to_owned()), ..UpstreamFields::default() };
+    // The form has no field for the name, so the host is used if a mirror already has the usual one.
+    let is_taken = existing.iter().any(|upstream| upstream.common.name == public.name);
+    let name = if is_taken { public.url.trim_start_matches("https://") } else { public.name };
+    let common = UpstreamFields { connection, name: Some(name.to_owned()), ..UpstreamFields::default() };
     let fields = UpstreamSpec {
         common,
         hardened: Some(public.hardened),
