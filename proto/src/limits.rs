@@ -291,6 +291,8 @@ pub const META_RETRY_PAUSE_MAX: Duration = Duration::from_millis(400);
 /// A gateway without a connection to the metadata nodes does not learn that an access token was revoked. It then
 /// accepts that token's JWTs for at most this long.
 pub const JWT_LIFETIME: Duration = Duration::from_mins(5);
+/// Days until a new token expires, unless its creator chooses otherwise. A forgotten token should not stay valid.
+pub const TOKEN_DAYS_DEFAULT: u32 = 90;
 /// Lifetime of login tokens: JWTs that clients present as a password. Docker keeps a password until its pull ends.
 pub const LOGIN_TOKEN_LIFETIME: Duration = Duration::from_hours(1);
 /// How far an external clock may differ from the local one. This applies to the times in a JWT, and to checking the

@@ -105,6 +105,7 @@ resource "roadstead_cleanup_policy" "payments" {
 resource "roadstead_token" "runners" {
   group_id         = roadstead_group.payments.id
   name             = "runners"
+  never_expires    = true
   token_wo         = var.runner_token
   token_wo_version = 1
 }

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use roadstead_api::{Role, Time, TokenSpec, spec, v1};
 use roadstead_proto::clock::{Clock as _, SystemClock};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::failure::Failure;
 use crate::lifecycle::{Resource, Server};
@@ -11,6 +11,19 @@ use crate::schema::{Attribute, Schema, Type};
 use crate::values::{Object, Values, field};
 
 pub(super) struct Token;
+
+/// Ignores an expiry time that the server has chosen. It would otherwise show as drift, and every apply would replace
+/// the token.
+fn configured_expiry(in_state: &Value, on_server: Value) -> Value {
+    if in_state.is_null() { Value::Null } else { on_server }
+}
+
+/// Adds `never_expires`, which the API reports as a null `expires_at`.
+fn with_never_expires(mut token: Object) -> Object {
+    let never_expires = field(&token, "expires_at").is_null();
+    token.insert("never_expires".to_owned(), never_expires.into());
+    token
+}
 
 #[async_trait]
 impl Resource for Token {
@@ -23,7 +36,8 @@ impl Resource for Token {
                 Attribute::of(&spec::TOKEN, "name").replaces(),
                 Attribute::of(&spec::TOKEN, "role").default(Role::Reader.name()).replaces(),
                 Attribute::of(&spec::TOKEN, "check").replaces(),
-                Attribute::of(&spec::TOKEN, "expires_at").replaces(),
+                Attribute::of(&spec::TOKEN, "expires_at").managing(configured_expiry).replaces(),
+                Attribute::of(&spec::TOKEN, "never_expires").default(false).replaces(),
                 Attribute::write_only(
                     "token_wo",
                     "Its value: `rst_` and 32 to 128 random letters and digits. It is only sent when the token is created.",
@@ -50,13 +64,17 @@ impl Resource for Token {
     }
 
     async fn read(&self, server: &Server<'_>, id: u64) -> Result<Option<Object>, Failure> {
-        server.get(v1::SHOW_TOKEN.id(id)).await
+        Ok(server.get(v1::SHOW_TOKEN.id(id)).await?.map(with_never_expires))
     }
 
-    /// Fails the plan if it would create a token with an `expires_at` in the past. The server would reject the token
+    /// Fails the plan if it would create a token with an invalid expiry time. The server would reject the token
     /// too, but only during the apply. By then, Terraform may already have revoked the old token.
     fn check_plan(&self, prior: Option<&Object>, planned: &Values, _config: &Values) -> Result<(), Failure> {
         let expires_at = field(&planned.known, "expires_at").as_str().and_then(Time::parse);
+        if expires_at.is_some() && field(&planned.known, "never_expires").as_bool() == Some(true) {
+            return Err(Failure::invalid("never_expires", "cannot be combined with an expiry time"));
+        }
+
         let has_expired = expires_at.is_some_and(|at| at <= SystemClock.now());
         if prior.is_none() && has_expired {
             return Err(Failure::invalid("expires_at", "must be in the future"));
@@ -65,7 +83,7 @@ impl Resource for Token {
     }
 
     async fn list(&self, server: &Server<'_>) -> Result<Vec<Object>, Failure> {
-        server.list(v1::LIST_TOKENS.unfiltered()).await
+        Ok(server.list(v1::LIST_TOKENS.unfiltered()).await?.into_iter().map(with_never_expires).collect())
     }
 
     async fn create(&self, server: &Server<'_>, settings: &Object) -> Result<Object, Failure> {
@@ -75,6 +93,7 @@ impl Resource for Token {
             "role": settings["role"],
             "check": settings["check"],
             "expires_at": settings["expires_at"],
+            "never_expires": settings["never_expires"],
             "token": settings["token_wo"],
         });
         let mut created = server.send(v1::CREATE_TOKEN.unchecked_fields(fields)).await?;

@@ -58,6 +58,23 @@ async fn a_token_expires() {
 }
 
 #[tokio::test]
+async fn a_token_expires_after_90_days_unless_the_request_opts_out() {
+    let office = ManagementWorld::open().await;
+    let admin = office.admin();
+
+    let usual = admin.post("/api/v1/tokens", json!({ "name": "usual", "group_id": 1, "role": "reader" })).await;
+    // The test's clock starts on 1 January.
+    assert_eq!(usual.body["expires_at"], "1970-04-01T00:16:40.000Z");
+
+    let mut fields = json!({ "name": "lasting", "group_id": 1, "role": "reader", "never_expires": true });
+    let lasting = admin.post("/api/v1/tokens", fields.clone()).await;
+    assert_eq!((lasting.status, &lasting.body["expires_at"]), (201, &json!(null)));
+
+    fields["expires_in_seconds"] = json!(60);
+    admin.post("/api/v1/tokens", fields).await.refused("never_expires", "cannot be combined with an expiry time");
+}
+
+#[tokio::test]
 async fn an_expired_token_frees_its_name_at_once_and_is_removed_later() {
     let office = ManagementWorld::open().await;
     let body = json!({ "name": "ci", "group_id": 1, "role": "reader", "expires_in_seconds": 60 });

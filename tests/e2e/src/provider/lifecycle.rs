@@ -54,6 +54,16 @@ fn an_apply_keeps_ignored_changes_and_hides_no_others() {
 }
 
 #[test]
+fn a_token_expires_by_default_without_showing_as_drift() {
+    let world = World::start();
+    for (setting, expires) in [("", true), ("never_expires = true", false)] {
+        world.write(&CODE.replace(r#"expires_at = "2999-01-01""#, setting));
+        world.apply();
+        assert_eq!(world.named("tokens", "ci")["expires_at"].is_string(), expires);
+    }
+}
+
+#[test]
 fn what_would_break_pulls_is_refused() {
     let world = applied();
     world.edit(r#"path = "team""#, r#"path = "renamed""#);

@@ -63,9 +63,9 @@ pub enum Command {
         /// Make it the token of a worker, which may do nothing but run this check
         #[arg(long, value_name = "NAME", conflicts_with = "role")]
         check: Option<String>,
-        /// Time until it expires, or `never`
-        #[arg(long, value_name = "DURATION", default_value = "90d", value_parser = lifetime)]
-        expires_in: Lifetime,
+        /// Time until it expires, or `never` [default: 90d]
+        #[arg(long, value_name = "DURATION", value_parser = lifetime)]
+        expires_in: Option<Lifetime>,
         #[command(flatten)]
         consent: Consent,
     },
@@ -83,12 +83,18 @@ pub enum Command {
     },
 }
 
-/// The time until a new token expires; `None` means never. The alias hides the `Option` from clap, which would
-/// otherwise treat the flag as optional and expect a parser for the inner type.
-type Lifetime = Option<DurationText>;
+/// How long a new token is valid.
+#[derive(Debug, Clone, Copy)]
+pub enum Lifetime {
+    Limited(DurationText),
+    Unlimited,
+}
 
 fn lifetime(text: &str) -> Result<Lifetime, String> {
-    (text != "never").then(|| text.parse::<DurationText>()).transpose().map_err(|error| format!("{error}, or `never`"))
+    if text == "never" {
+        return Ok(Lifetime::Unlimited);
+    }
+    text.parse::<DurationText>().map(Lifetime::Limited).map_err(|error| format!("{error}, or `never`"))
 }
 
 pub async fn run(api: &Api, command: Command) -> Result {
@@ -112,7 +118,11 @@ pub async fn run(api: &Api, command: Command) -> Result {
                 role,
                 check,
                 expires_at: None,
-                expires_in_seconds: expires_in.map(seconds),
+                expires_in_seconds: match expires_in {
+                    Some(Lifetime::Limited(duration)) => Some(seconds(duration)),
+                    Some(Lifetime::Unlimited) | None => None,
+                },
+                never_expires: Some(matches!(expires_in, Some(Lifetime::Unlimited))),
             };
             // The group names are fetched before the token is created. The server returns the token only once, so no
             // request may fail between its creation and its output.

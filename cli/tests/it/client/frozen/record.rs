@@ -77,7 +77,8 @@ async fn configure(console: &Console) {
     let added =
         super::super::console::run_with_input(console.command(&["webhook", "add", "chat"]), "http://127.0.0.1:1/hook");
     assert_eq!(added.code, Some(0), "{added:?}");
-    let token = json!({ "name": "runner", "group_id": 1, "role": "reader", "token": RUNNER_TOKEN });
+    let token =
+        json!({ "name": "runner", "group_id": 1, "role": "reader", "token": RUNNER_TOKEN, "never_expires": true });
     let request = world.client.post(format!("{}/api/v1/tokens", roadstead.url)).bearer_auth(world.admin_token());
     let created = request.header("content-type", "application/json").body(token.to_string()).send().await;
     assert_eq!(created.unwrap().status(), 201);

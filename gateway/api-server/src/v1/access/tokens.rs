@@ -11,7 +11,7 @@ use roadstead_proto::configuration::token::{TOKEN_PREFIX, TokenHash};
 use roadstead_proto::image::digest::encode_hex;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::{Command, CreateToken};
-use roadstead_proto::time::Timestamp;
+use roadstead_proto::time::{DAY, Timestamp};
 
 use crate::call::{Call, find_group};
 use crate::error::ApiError;
@@ -42,9 +42,13 @@ async fn show(call: Call) -> Result<Reply, ApiError> {
     Reply::json(&Token::new(&view.token, view.last_used_at))
 }
 
+/// When a new token expires; `None` if never.
 fn expiry(fields: &TokenSpec, now: Timestamp) -> Result<Option<Timestamp>, ApiError> {
+    let never_expires = fields.never_expires.unwrap_or(false);
     match (&fields.expires_at, fields.expires_in_seconds) {
-        (None, None) => Ok(None),
+        (None, None) if never_expires => Ok(None),
+        _ if never_expires => Err(ApiError::field("never_expires", "cannot be combined with an expiry time")),
+        (None, None) => Ok(Some(now.after(DAY * limits::TOKEN_DAYS_DEFAULT))),
         (Some(_), Some(_)) => {
             Err(ApiError::Malformed("expires_at, expires_in_seconds are mutually exclusive".to_owned()))
         }

@@ -8,6 +8,7 @@ use roadstead_api::{GroupName, GroupQuery, NewToken, Token, TokenSpec, v1};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
 use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::limits;
 use roadstead_proto::time::{DAY, Timestamp};
 
 use super::frame::{Headline, TOKENS};
@@ -20,7 +21,6 @@ use crate::format::{counted, timestamp};
 use crate::sign_in::session_cookie;
 use crate::visit::Visit;
 
-const DAYS_DEFAULT: u32 = 90;
 const WARNING_DAYS: u32 = 14;
 
 #[derive(Template)]
@@ -75,7 +75,7 @@ pub async fn show(visit: Visit) -> Result {
         let group = Groups::read(&visit).await?.path(&visit.caller.group_id);
         return TOKENS.page(&visit, &OwnTokenPage { visit: &visit, group });
     }
-    let values = Fields::of("days", DAYS_DEFAULT).with("group_id", visit.query.text("group"));
+    let values = Fields::of("days", limits::TOKEN_DAYS_DEFAULT).with("group_id", visit.query.text("group"));
     list(&visit, &Form::new(values)).await
 }
 
@@ -152,6 +152,7 @@ async fn send(visit: &Visit) -> Result<NewToken> {
         role,
         expires_at: None,
         expires_in_seconds: days.map(|days| i64::from(days) * 86_400),
+        never_expires: Some(days.is_none()),
         token: None,
     };
     visit.api.call(v1::CREATE_TOKEN.fields(&fields)).await
