@@ -5,6 +5,7 @@
 mod clock;
 mod content;
 mod draw;
+mod folder;
 mod history;
 mod hosts;
 mod invariants;
@@ -24,6 +25,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
+
+use crate::folder::Folder;
 
 /// The real gateway and node code under a deterministic simulation.
 #[derive(Parser)]
@@ -49,7 +52,7 @@ struct SeriesArgs {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run one scenario with one seed, in the current directory.
+    /// Run one scenario with one seed, in a temporary directory.
     One(RunArgs),
 }
 
@@ -65,13 +68,13 @@ struct RunArgs {
     #[arg(long)]
     trace: bool,
     /// Write the log output to this file. Implies `--trace`.
-    #[arg(long)]
+    #[arg(long, value_parser = absolute_path)]
     trace_to: Option<PathBuf>,
     /// Inject this deliberate error, which an invariant has to detect.
     #[arg(long)]
     sabotage: Option<String>,
     /// Write the history of events to this file.
-    #[arg(long)]
+    #[arg(long, value_parser = absolute_path)]
     history_to: Option<PathBuf>,
 }
 
@@ -79,6 +82,11 @@ fn seeds(text: &str) -> Result<Range<u64>, String> {
     let (from, to) = text.split_once("..").ok_or("expected FROM..TO")?;
     let number = |text: &str| text.parse::<u64>().map_err(|error| error.to_string());
     Ok(number(from)?..number(to)?)
+}
+
+/// Resolves an output path before the run changes the working directory.
+fn absolute_path(text: &str) -> std::io::Result<PathBuf> {
+    std::path::absolute(text)
 }
 
 fn main() -> ExitCode {
@@ -95,11 +103,16 @@ fn run_one(run_args: &RunArgs) -> ExitCode {
         eprintln!("unknown scenario `{}`: expected one of {}", run_args.scenario, scenario::NAMES.join(", "));
         return ExitCode::from(64);
     }
+
+    // The hosts use relative paths, so that the directory's name does not appear in the trace.
+    let folder = Folder::new().expect("cannot create a temporary directory");
+    std::env::set_current_dir(folder.path()).expect("cannot enter the temporary directory");
+
     mad_turmoil::rand::set_rng(rand::SeedableRng::seed_from_u64(run_args.seed));
     roadstead_proto::offload::simulate(run_args.seed);
     let trace = (run_args.trace || run_args.trace_to.is_some())
         .then(|| trace::Trace::begin(run_args.trace_to.as_deref()).expect("cannot write the trace"));
-    let Some(scenario) = scenario else { return run_promises(run_args, trace) };
+    let Some(scenario) = scenario else { return run_promises(run_args, trace, &folder) };
     let run_result = {
         let _clocks = mad_turmoil::time::SimClocksGuard::init();
         run::run(&scenario, run_args.seed, run_args.sabotage.as_deref().and_then(sabotage::named))
@@ -127,10 +140,13 @@ fn run_one(run_args: &RunArgs) -> ExitCode {
     if violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn run_promises(run_args: &RunArgs, trace: Option<trace::Trace>) -> ExitCode {
+fn run_promises(run_args: &RunArgs, trace: Option<trace::Trace>, folder: &Folder) -> ExitCode {
+    let directory = folder.path().to_owned();
     // Tokio confines a panic to its task, so the run would continue.
-    std::panic::set_hook(Box::new(|panic| {
+    std::panic::set_hook(Box::new(move |panic| {
         eprintln!("{panic}");
+        // `exit` runs no destructors.
+        let _ = std::fs::remove_dir_all(&directory);
         std::process::exit(1);
     }));
     let history = {

@@ -6,17 +6,14 @@
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, ExitCode, Output};
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use crate::folder::Folder;
 use crate::sabotage::{TRIALS, Trial};
 use crate::scenario;
-
-/// Numbers the run directories of this process.
-static NEXT_FOLDER: AtomicU64 = AtomicU64::new(0);
 
 struct Job {
     scenario: String,
@@ -68,35 +65,17 @@ fn run_parallel<T: Send>(jobs: usize, queue: VecDeque<T>, run: impl Fn(&T) -> bo
     all_succeeded.into_inner()
 }
 
-/// A directory that is deleted when dropped. Its name differs between runs, but the simulated code never sees it.
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new(job: &Job) -> io::Result<Self> {
-        let number = NEXT_FOLDER.fetch_add(1, Ordering::Relaxed);
-        let name = format!("roadstead-sim-{}-{}-{}-{number}", std::process::id(), job.scenario, job.seed);
-        let path = std::env::temp_dir().join(name);
-        std::fs::create_dir_all(&path)?;
-        Ok(Self(path))
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
-
 fn child(job: &Job, arguments: &[&str]) -> io::Result<Output> {
-    let folder = Folder::new(job)?;
+    // The child creates its directory inside this one, so that nothing is left even if it is killed.
+    let folder = Folder::new()?;
     let program = std::env::current_exe()?;
-    command(&program, &folder.0, job).args(arguments).output()
+    command(&program, folder.path(), job).args(arguments).output()
 }
 
 fn command(program: &Path, folder: &Path, job: &Job) -> Command {
     let mut command = Command::new(program);
     // Environment variables are removed, because they could make runs differ.
-    command.env_clear().current_dir(folder);
+    command.env_clear().env("TMPDIR", folder);
     command.args(["one", "--scenario", &job.scenario, "--seed", &job.seed.to_string()]);
     command
 }

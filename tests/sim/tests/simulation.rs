@@ -18,3 +18,19 @@ fn the_promises_of_the_documentation_are_kept() {
 fn no_download_outlives_the_drain_of_its_gateway() {
     keeps_the_promises("452..453");
 }
+
+#[test]
+fn a_single_run_leaves_only_the_requested_files() {
+    let directory = tempfile::tempdir().unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_roadstead-sim"))
+        .args(["one", "--scenario", "promises", "--seed", "0", "--history-to", "history.txt"])
+        .env_clear()
+        .env("TMPDIR", directory.path())
+        .current_dir(directory.path())
+        .output()
+        .expect("it starts");
+    assert!(output.status.success(), "{output:?}");
+
+    let left: Vec<_> = directory.path().read_dir().unwrap().map(|entry| entry.unwrap().file_name()).collect();
+    assert_eq!(left, ["history.txt"]);
+}
