@@ -24,7 +24,7 @@ pub(super) fn leads(settings: Option<&Value>, address: &Address) -> MirrorState 
     }
     let trusted = address.loopback || !address.plain || listed("insecure-registries").contains(&&*address.host);
     MirrorState::Elsewhere(if trusted {
-        format!("its `registry-mirrors` does not have {}; pulls by the prefix work", address.url)
+        format!("its `registry-mirrors` does not have {}", address.url)
     } else {
         format!(
             "its `registry-mirrors` does not have {}, and its `insecure-registries` not {}",

@@ -82,7 +82,18 @@ async fn doctor_prints_missing_configuration() {
     console.configure("docker/daemon.json", paste);
     console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
     let told = console.doctor(&[]);
-    assert!(told.out.contains("ok  docker    it pulls images of docker.io"), "{told:?}");
+    assert!(told.out.contains("ok  docker    configured to pull images of docker.io"), "{told:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_does_not_claim_that_an_untested_pull_works() {
+    let console = Console::new().await;
+    console.install("docker", "exit 1");
+    console.configure("docker/daemon.json", "{}");
+
+    let report = console.doctor(&[]).out;
+    assert!(!report.contains("prefix work"), "{report}");
+    assert!(report.contains("--  pull      not tested"), "{report}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -145,7 +156,7 @@ async fn doctor_detects_a_mirror_without_a_matching_upstream() {
         "--yes",
     ]);
     let told = console.doctor(&["--registry", "default"]);
-    assert!(told.out.contains("ok  containerd  it pulls images of docker.io"), "{told:?}");
+    assert!(told.out.contains("ok  containerd  configured to pull images of docker.io"), "{told:?}");
     console.does(&["registry", "create", "ci"]);
     let told = console.doctor(&["--registry", "ci"]);
     assert!(

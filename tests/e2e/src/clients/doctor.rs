@@ -38,7 +38,7 @@ async fn doctor_knows_whether_an_engine_pulls_through_roadstead_and_prints_what_
     };
 
     for engine in ENGINES {
-        says(&sandbox, "", 0, &format!("--  {engine} "), "it does not pull through Roadstead");
+        says(&sandbox, "", 0, &format!("--  {engine} "), "no mirror configuration found");
         let by_prefix = format!("{GATEWAY}/all/{MULTI}` was served by Roadstead. This tests the prefix");
         says(&sandbox, &pull_with(engine), 0, "ok  pull ", &by_prefix);
     }
@@ -50,7 +50,7 @@ async fn doctor_knows_whether_an_engine_pulls_through_roadstead_and_prints_what_
     }
     until_docker_has_mirror(GATEWAY);
     for engine in ENGINES {
-        says(&sandbox, "", 0, &format!("ok  {engine} "), "it pulls images of docker.io");
+        says(&sandbox, "", 0, &format!("ok  {engine} "), "configured to pull images of docker.io");
         says(&sandbox, &pull_with(engine), 0, "ok  pull ", &format!(" docker.io/{MULTI}` was served by Roadstead"));
     }
 

@@ -162,6 +162,8 @@ pub async fn run(
             }
             None => Check::new("pull", Failed, "the selected client is not installed"),
         });
+    } else if !installed.is_empty() {
+        checks.push(Check::new("pull", Info, "not tested; add `--pull IMAGE` to check that a client can pull"));
     }
     let failed = checks.iter().filter(|check| check.outcome == Failed).count();
     // Lines are wrapped only on a terminal. In a pipe, each check stays on one line for grep.
@@ -310,7 +312,7 @@ fn client(
     }
     match leads {
         Ok(MirrorState::Here { names: hosts, by, path }) => {
-            let says = format!("it pulls images of {}, by `{by}`, through Roadstead", hosts.join(", "));
+            let says = format!("configured to pull images of {} through Roadstead, in `{by}`", hosts.join(", "));
             let here = Check::new(runtime.name(), Passed, says);
             let Some(mirror) = mirror else { return here };
             let sends_host = runtime.names_registry(program);
@@ -335,7 +337,7 @@ fn client(
         }
         Ok(MirrorState::Elsewhere(why)) => {
             let paste = Some(runtime.paste(address, Some(program)));
-            Check { paste, ..Check::new(runtime.name(), Info, format!("it does not pull through Roadstead: {why}")) }
+            Check { paste, ..Check::new(runtime.name(), Info, format!("no mirror configuration found: {why}")) }
         }
         Err(error) => {
             // An invalid file fails the check, because the client cannot parse it either. Other errors, such as a
