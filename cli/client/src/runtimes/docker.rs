@@ -1,11 +1,12 @@
 //! Reads and generates the Docker engine's mirror configuration, which is in `daemon.json`.
 
+use std::io;
 use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::{Address, ConfigurationSnippet, HUB, MirrorState};
+use super::{Address, ConfigurationSnippet, HUB, Machine, MirrorState, read_json};
 
 /// The first major version of Docker that accepts a mirror URL with a path. Earlier engines refuse to start with one.
 pub(super) const MIRROR_PATH_SINCE: u32 = 25;
@@ -13,9 +14,28 @@ pub(super) const MIRROR_PATH_SINCE: u32 = 25;
 /// add the parameter only if they are configured to use containerd's image store.
 pub(super) const NAMES_REGISTRY_SINCE: u32 = 29;
 
+/// Whether the engine belongs to Docker Desktop. Returns `false` if the engine is stopped.
+pub(super) fn is_desktop(program: &Path) -> bool {
+    let output = Command::new(program).args(["info", "--format", "{{.OperatingSystem}}"]).output();
+    output.is_ok_and(|output| output.stdout.starts_with(b"Docker Desktop"))
+}
+
+/// Reads the engine's `daemon.json`; `None` if it does not exist.
+pub(super) fn settings(machine: &Machine, address: &Address) -> io::Result<Option<Value>> {
+    match &machine.home {
+        Some(home) if address.for_docker_desktop => read_json(&home.join(".docker/daemon.json")),
+        _ => read_json(&machine.etc.join("docker/daemon.json")),
+    }
+}
+
+/// The path of `daemon.json` as it is shown to the user.
+fn settings_path(address: &Address) -> &'static str {
+    if address.for_docker_desktop { "~/.docker/daemon.json" } else { "/etc/docker/daemon.json" }
+}
+
 pub(super) fn leads(settings: Option<&Value>, address: &Address) -> MirrorState {
     let Some(settings) = settings else {
-        return MirrorState::Elsewhere("it has no /etc/docker/daemon.json".to_owned());
+        return MirrorState::Elsewhere(format!("it has no {}", settings_path(address)));
     };
     let listed =
         |name: &str| settings[name].as_array().into_iter().flatten().filter_map(Value::as_str).collect::<Vec<_>>();
@@ -56,5 +76,5 @@ pub(super) fn paste(address: &Address, with_path: bool) -> ConfigurationSnippet 
     if address.plain && !address.loopback {
         settings["insecure-registries"] = json!([address.host]);
     }
-    ConfigurationSnippet { path: "/etc/docker/daemon.json", content: format!("{settings:#}\n") }
+    ConfigurationSnippet { path: settings_path(address), content: format!("{settings:#}\n") }
 }

@@ -46,6 +46,8 @@ pub(super) struct Address {
     pub(super) registry: u64,
     /// The path prefix of that virtual registry, such as `all`.
     pub(super) path: String,
+    /// Whether the client is Docker Desktop, which keeps its settings in the user's home directory.
+    for_docker_desktop: bool,
 }
 
 /// Whether a client is configured to use Roadstead.
@@ -109,6 +111,7 @@ impl Address {
             host,
             registry,
             path: if registry == 1 { FIRST.to_owned() } else { format!("{BY_NUMBER}{registry}") },
+            for_docker_desktop: false,
         }
     }
 
@@ -116,6 +119,20 @@ impl Address {
     /// registry, such as `all`. If only the registry's ID is known, use `Self::of`.
     pub(super) fn of_registry(url: &Url, registry: &FullRegistry) -> Self {
         Self { path: registry.pull_prefix.clone(), ..Self::of(url, registry.common.id) }
+    }
+
+    /// The address at which an installed client reaches the server at `url`. The engine of Docker Desktop runs in a
+    /// virtual machine, where a loopback address does not lead to this machine.
+    pub(super) fn for_client(&self, url: &Url, runtime: Runtime, program: &Path) -> Self {
+        if runtime != Runtime::Docker || !docker::is_desktop(program) {
+            return self.clone();
+        }
+
+        let mut url = url.clone();
+        if self.loopback {
+            url.set_host(Some("host.docker.internal")).expect("an HTTP URL accepts a host name");
+        }
+        Self { path: self.path.clone(), for_docker_desktop: true, ..Self::of(&url, self.registry) }
     }
 
     /// The text to put before an image name to pull it through this virtual registry, such as `cache.example/all`.
@@ -158,7 +175,7 @@ impl Runtime {
     /// Reads whether the client is configured to use Roadstead.
     pub(super) fn leads(self, machine: &Machine, address: &Address) -> io::Result<MirrorState> {
         match self {
-            Self::Docker => Ok(docker::leads(read_json(&machine.etc.join("docker/daemon.json"))?.as_ref(), address)),
+            Self::Docker => Ok(docker::leads(docker::settings(machine, address)?.as_ref(), address)),
             Self::Podman => Ok(podman::leads(&podman::files(machine)?, address)),
             Self::Containerd => Ok(containerd_hosts_toml::leads(&containerd_hosts_toml::files(machine)?, address)),
         }

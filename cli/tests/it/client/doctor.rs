@@ -97,6 +97,23 @@ async fn doctor_does_not_claim_that_an_untested_pull_works() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn doctor_uses_the_address_and_the_settings_of_docker_desktop() {
+    let console = Console::new().await;
+    console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
+    console.install("docker", "[ \"$1\" = info ] && echo 'Docker Desktop'");
+
+    let report = console.doctor(&["--pull", "library/alpine:3.20"]).out;
+    assert!(report.contains("docker pull host.docker.internal:"), "{report}");
+    let (_, settings) = report.split_once("add to ~/.docker/daemon.json:\n\n").unwrap();
+    assert!(settings.contains("insecure-registries") && !settings.contains("127.0.0.1"), "{settings}");
+
+    std::fs::create_dir_all(console.world.path("home/.docker")).unwrap();
+    std::fs::write(console.world.path("home/.docker/daemon.json"), settings).unwrap();
+    let report = console.doctor(&[]).out;
+    assert!(report.contains("ok  docker    configured to pull"), "{report}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn doctor_verifies_a_pull_through_roadstead() {
     let console = Console::new().await;
     let image = format!("{REPOSITORY}:{TAG}");

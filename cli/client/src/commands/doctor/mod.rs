@@ -116,9 +116,14 @@ pub async fn run(
         Some(registry) => Address::of_registry(api.address(), registry),
         None => Address::of(api.address(), flags.registry.as_ref().and_then(|text| text.parse().ok()).unwrap_or(1)),
     };
-    let installed: Vec<(Runtime, PathBuf, io::Result<MirrorState>)> = Runtime::ALL
+    let installed: Vec<(Runtime, PathBuf, Address, io::Result<MirrorState>)> = Runtime::ALL
         .into_iter()
-        .filter_map(|one| Some((one, one.find(&machine)?, one.leads(&machine, &address))))
+        .filter_map(|runtime| {
+            let program = runtime.find(&machine)?;
+            let address = address.for_client(api.address(), runtime, &program);
+            let leads = runtime.leads(&machine, &address);
+            Some((runtime, program, address, leads))
+        })
         .collect();
     let mut upstreams = Vec::new();
     if let Some(registry) = &registry {
@@ -136,8 +141,8 @@ pub async fn run(
         }
         checks.extend(mirror_hosts::refused_mirror_requests(api, registry).await);
     }
-    for (runtime, program, leads) in &installed {
-        checks.push(client(*runtime, program, leads, &address, registry.as_ref(), &names));
+    for (runtime, program, address, leads) in &installed {
+        checks.push(client(*runtime, program, leads, address, registry.as_ref(), &names));
     }
     checks.extend(hazards::slow_unpacking(&machine));
     if installed.is_empty() {
@@ -147,7 +152,7 @@ pub async fn run(
         let (image, may_be_of_hub) = &mirror_hosts::pulled(api.without_own_host(name), &address, &upstreams)?;
         let chosen = installed.iter().find(|(one, ..)| flags.with.is_none_or(|with| with == *one));
         checks.push(match chosen {
-            Some((runtime, program, leads)) => {
+            Some((runtime, program, address, leads)) => {
                 let by_hub = leads.as_ref().is_ok_and(|leads| {
                     let MirrorState::Here { path, .. } = leads else { return false };
                     *may_be_of_hub
@@ -157,7 +162,7 @@ pub async fn run(
                             .is_none_or(|registry| mirrors(registry, runtime.names_registry(program), *path, HUB))
                 });
                 let words =
-                    if by_hub { runtime.pull_of_hub(&machine, image) } else { runtime.pull_by_prefix(&address, image) };
+                    if by_hub { runtime.pull_of_hub(&machine, image) } else { runtime.pull_by_prefix(address, image) };
                 pull::pull(api, address.registry, image, program, &words, by_hub).await
             }
             None => Check::new("pull", Failed, "the selected client is not installed"),
