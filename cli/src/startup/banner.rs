@@ -44,6 +44,8 @@ pub(crate) struct Banner {
     pub(crate) details: Vec<(&'static str, String)>,
     /// Messages for the operator.
     pub(crate) warnings: Vec<String>,
+    /// Whether the server runs on macOS, where the Docker engine is always in a virtual machine.
+    pub(crate) is_macos: bool,
 }
 
 impl Banner {
@@ -76,6 +78,7 @@ impl Banner {
             sign_in_link: None,
             details: Vec::new(),
             warnings: Vec::new(),
+            is_macos: cfg!(target_os = "macos"),
         }
     }
 
@@ -94,6 +97,12 @@ impl Banner {
     /// The server's host and port, as clients write them at the start of an image name.
     fn host(&self) -> String {
         self.url().split('/').nth(2).unwrap_or_default().to_owned()
+    }
+
+    /// The host and port for `docker` commands, if Docker Desktop cannot reach the server at [`Self::host`].
+    fn docker_desktop_host(&self) -> Option<String> {
+        let is_loopback = self.public_url.is_none() && reachable(self.listen).ip().is_loopback();
+        (self.is_macos && is_loopback).then(|| format!("host.docker.internal:{}", self.listen.port()))
     }
 
     /// The text to put before an image name to pull it through this server, such as `localhost:8080/all/`. `None` if
@@ -158,8 +167,16 @@ impl fmt::Display for Banner {
         } else {
             writeln!(f, "\n`roadstead ui` prints a link that signs in to the web interface.")?;
         }
+
+        if let Some(host) = self.docker_desktop_host() {
+            writeln!(f, "\nDocker Desktop runs in a virtual machine, and reaches this server at {host}.")?;
+            writeln!(f, "Add this under Settings > Docker Engine, and restart Docker Desktop:\n")?;
+            writeln!(f, "  \"insecure-registries\": [\"{host}\"]")?;
+        }
+
+        let docker_host = self.docker_desktop_host().unwrap_or_else(|| self.host());
         if !self.anonymous_pull {
-            let host = shell_word(self.host());
+            let host = shell_word(&docker_host);
             writeln!(f, "\nPulls need a token. Sign in first:\n")?;
             match &self.token {
                 Some(AdminTokenSource::File(path)) => {
@@ -174,13 +191,13 @@ impl fmt::Display for Banner {
             }
         }
         writeln!(f, "\nThe first command to try:\n")?;
-        let Some(prefix) = self.prefix() else {
+        let Some(registry) = &self.registry else {
             // All registries were deleted, so the banner suggests creating one instead of pulling.
             return writeln!(f, "  roadstead registry create NAME --url {}\n", shell_word(self.url()));
         };
         // Without Docker Hub, no image is known to exist, so the example has a placeholder.
         let image = if self.has_docker_hub { "library/alpine:3.20" } else { "REPOSITORY:TAG" };
-        writeln!(f, "  docker pull {}\n", shell_word(prefix + image))
+        writeln!(f, "  docker pull {}\n", shell_word(format!("{docker_host}/{registry}/{image}")))
     }
 }
 
@@ -206,6 +223,7 @@ mod tests {
             sign_in_link: None,
             details: Vec::new(),
             warnings: Vec::new(),
+            is_macos: false,
         }
     }
 
@@ -297,6 +315,29 @@ The first command to try:
             assert!(shown.contains(part), "{shown}");
         }
         assert!(Banner { registry: None, ..public }.to_string().contains(" --url https://images.example\n"));
+    }
+
+    #[test]
+    fn on_macos_docker_commands_use_the_address_for_docker_desktop() {
+        let shown = Banner { is_macos: true, anonymous_pull: false, ..banner() }.to_string();
+        for part in [
+            "Web UI       http://127.0.0.1:8080/ui/\n",
+            "\"insecure-registries\": [\"host.docker.internal:8080\"]\n",
+            "--password-stdin host.docker.internal:8080 < ",
+            "docker pull host.docker.internal:8080/all/library/alpine:3.20\n",
+        ] {
+            assert!(shown.contains(part), "{shown}");
+        }
+    }
+
+    #[test]
+    fn on_macos_an_address_that_docker_desktop_can_reach_is_kept() {
+        for banner in [
+            Banner { is_macos: true, public_url: "https://images.example/".parse().ok(), ..banner() },
+            Banner { is_macos: true, listen: "192.0.2.1:8080".parse().unwrap(), ..banner() },
+        ] {
+            assert!(!banner.to_string().contains("host.docker.internal"), "{banner}");
+        }
     }
 
     #[test]

@@ -7,6 +7,15 @@ use std::path::Path;
 use crate::world::World;
 use roadstead_testkit::{Roadstead, files};
 
+/// The prefix in the banner's `docker pull` command.
+fn docker_prefix(roadstead: &Roadstead) -> String {
+    if cfg!(target_os = "macos") {
+        roadstead.prefix.replace("127.0.0.1", "host.docker.internal")
+    } else {
+        roadstead.prefix.clone()
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn it_prints_pull_prefix_upstreams_and_token_file() {
     let world = World::new().await;
@@ -29,7 +38,7 @@ async fn it_prints_pull_prefix_upstreams_and_token_file() {
     assert!(roadstead.printed_line("  Admin token").ends_with("/data/admin-token"));
 
     let command = roadstead.printed_line("  docker pull ");
-    assert!(command.starts_with(&format!("  docker pull {}", roadstead.prefix)), "{command}");
+    assert!(command.starts_with(&format!("  docker pull {}", docker_prefix(&roadstead))), "{command}");
     assert_eq!(world.status(&format!("{}/metrics", roadstead.admin_url)).await, 200);
     let ended = roadstead.stop();
     assert!(!ended.logged.contains(&token) && !ended.printed.contains(&token), "its file is for its owner alone");
@@ -47,7 +56,7 @@ async fn by_default_it_serves_docker_hub_mcr_and_quay() {
     assert!(positions.is_sorted(), "{printed}");
     assert_eq!(
         roadstead.printed_line("  docker pull "),
-        format!("  docker pull {}library/alpine:3.20", roadstead.prefix)
+        format!("  docker pull {}library/alpine:3.20", docker_prefix(&roadstead))
     );
     roadstead.stop();
 }

@@ -51,7 +51,8 @@ async fn clients_of_other_machines_need_a_token() {
     let roadstead = Roadstead::start(command);
     roadstead.printed_line("Pulls need a token");
     let login = roadstead.printed_line("  docker login ");
-    assert!(login.contains("--password-stdin 127.0.0.1:"), "{login}");
+    let host = if cfg!(target_os = "macos") { "host.docker.internal" } else { "127.0.0.1" };
+    assert!(login.contains(&format!("--password-stdin {host}:")), "{login}");
 
     let (_, registry) = roadstead.prefix.split_once('/').unwrap();
     let manifest = format!("{}/v2/{registry}{REPOSITORY}/manifests/{TAG}", roadstead.url);

@@ -1,5 +1,6 @@
 //! Follows each guide from top to bottom on a new installation, and checks that it ends as it promises.
 
+mod docker_desktop;
 mod github_actions;
 mod installation;
 
