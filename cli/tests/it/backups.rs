@@ -107,6 +107,7 @@ async fn a_damaged_backup_is_named_and_a_restore_takes_the_one_before() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn invented_backups_neither_stop_nor_displace_the_real_ones() {
     let world = World::new().await;
     let server = Roadstead::start(world.serve(&[&["--upstream", &world.upstream_arg()][..], &OFTEN].concat()));

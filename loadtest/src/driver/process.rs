@@ -139,6 +139,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
     fn this_process_can_be_read() {
         let this = [std::process::id()];
         assert!(processor_time(&this).is_ok());

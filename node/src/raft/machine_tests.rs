@@ -8,7 +8,7 @@ use crate::store::full_disk::Disk;
 use crate::store::layout::{PART_SUFFIX, SNAPSHOT_FILE};
 
 /// Raft would stop if the builder returned an error.
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_that_does_not_fit_is_written_later() {
     let directory = TempDir::new().expect("a temporary directory");

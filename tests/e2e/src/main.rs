@@ -1,7 +1,8 @@
 //! End-to-end tests: the built programs with real clients, registries, load balancers and disks.
 //!
-//! They need root, and each runs in namespaces of its own: `cargo xtask e2e [FILTER]`. `cargo test` does not build them.
+//! They need Linux and root, and each runs in namespaces of its own: `cargo xtask e2e [FILTER]`. `cargo test` does not build them.
 
+#![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod clients;

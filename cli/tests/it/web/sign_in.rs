@@ -169,6 +169,7 @@ async fn a_failed_sign_in_says_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the loopback address 127.0.0.2")]
 async fn many_sign_ins_of_one_client_do_not_delay_that_of_another() {
     let (world, issuer, roadstead) = with_provider().await;
     let mut attacker = stranger(&world, &roadstead);

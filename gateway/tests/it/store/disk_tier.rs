@@ -11,6 +11,7 @@ use roadstead_synthetic::image::Image;
 use crate::support::world::{StoreKind, World, blob, eventually, pause_time};
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs O_TMPFILE")]
 async fn a_download_is_served_from_the_disk_after_a_restart_until_it_is_purged() {
     pause_time();
     let bucket = FaultyStore::in_memory();
