@@ -120,6 +120,7 @@ pub const JOBS: &[Job] = &[
     ]),
     job("dependencies", Guards(&["Cargo.lock", "Cargo.toml", "deny.toml"]),
         "licences, sources and bans of crates", &[".ci/tools linters", "cargo deny --workspace --locked check --hide-inclusion-graph licenses sources bans"]),
+    job("macos", Guards(&["Cargo.lock", "Cargo.toml", ".ci/cross"]), "type-checks the workspace for Apple silicon", &[".ci/cross macos"]),
     job("workflows", Guards(&[".github/"]), "the workflows, by actionlint", &[".ci/tools linters", "actionlint"]),
 
     job("long-simulation", Long, "50 seeds of each scenario", &[BUILD_RELEASE, r#""$TARGET/release/roadstead-sim" --seeds 0..50"#]),
@@ -162,6 +163,7 @@ pub const JOBS: &[Job] = &[
         "PROPTEST_CASES=1000 cargo test --workspace --locked --test it -- anonymous_pulls:: entries:: eviction_by_group:: objects:: replicas:: stories::",
     ]),
     job("long-benchmarks", Long, "the loss of a leader, and a garbage collection", &["cargo bench --workspace --locked --bench failover --bench collection"]),
+    job("arm64", Long, "builds the program for arm64 Linux, and pulls an image through it under qemu", &[".ci/cross arm64"]),
     job("advisories", Long, "known vulnerabilities of crates; needs the internet", &[".ci/tools linters", "cargo deny --workspace --locked check advisories"]),
 
     job("e2e", Task, "the end-to-end tests whose names contain an argument", &[".ci/tools e2e terraform", BUILD, e2e!("not test(/^gitea::|^year::|emulated|minio|act_runs|replace_each_other/)")]),
