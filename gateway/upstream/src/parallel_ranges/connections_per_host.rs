@@ -147,8 +147,8 @@ impl Host {
     }
 
     /// The total speed of all connections to the host since `mark`, in bytes per second.
-    pub(super) fn speed_since(&self, mark: Mark) -> f64 {
-        speed(self.mark().delivered - mark.delivered, mark.at)
+    fn speed_since(&self, mark: Mark) -> f64 {
+        speed(self.mark().bytes_since(mark), mark.at)
     }
 
     /// Returns how many parallel connections to this host would speed downloads up, and how many more may be opened
@@ -200,6 +200,17 @@ impl Host {
 pub(super) struct Mark {
     pub(super) at: Instant,
     delivered: u64,
+}
+
+impl Mark {
+    /// The same moment, before the last `bytes` were counted.
+    pub(super) fn before(self, bytes: u64) -> Self {
+        Self { delivered: self.delivered - bytes, ..self }
+    }
+
+    pub(super) fn bytes_since(self, earlier: Self) -> u64 {
+        self.delivered - earlier.delivered
+    }
 }
 
 struct PlainConnection(Arc<Host>);

@@ -5,9 +5,14 @@
 //! A round should last at least one round trip, but the round-trip time is unknown. TCP slow start needs four round
 //! trips for the first 256 KiB, so from then on a quarter of the connection's age is at least one round trip. A round
 //! therefore lasts that long (between 50 ms and 1 s), or longer until it covers at least 256 KiB.
+//!
+//! Many servers throttle by sending a burst and then pausing. An interval that cuts through a burst can be wrong by a
+//! factor of two, so every measurement runs from the start of one burst to the start of another. On a smooth
+//! connection, almost every chunk counts as a burst.
 
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::connections_per_host::{Host, Mark, Speeds};
@@ -39,6 +44,10 @@ pub(super) struct Rounds {
     opened_at: Instant,
     /// A measurement interval (round) lasts until at least this many bytes have arrived.
     round_bytes: u64,
+    /// How many chunks the connection has delivered.
+    chunks: u64,
+    /// The start of the latest burst.
+    burst: watch::Sender<Mark>,
     began: Mark,
     received: u64,
     /// How long the consumer of the download has waited for bytes in the current measurement interval.
@@ -58,6 +67,8 @@ impl Rounds {
         Self {
             opened_at: began.at,
             round_bytes,
+            chunks: 0,
+            burst: watch::Sender::new(began),
             began,
             received: 0,
             waited: Duration::ZERO,
@@ -70,21 +81,58 @@ impl Rounds {
         }
     }
 
-    /// Records that `bytes` have arrived after a wait of `waited`. Returns the measured speeds if this ends a
-    /// measurement interval, and the connection has stopped speeding up.
+    /// Announces the start of each burst.
+    pub(super) fn bursts(&self) -> watch::Receiver<Mark> {
+        self.burst.subscribe()
+    }
+
+    /// Records a chunk of `bytes` that arrived after a wait of `waited`. Returns the measured speeds if this ends a
+    /// round, and the connection has stopped speeding up.
     pub(super) fn add(&mut self, host: &Host, bytes: u64, waited: Duration) -> Option<Plateau> {
-        self.received += bytes;
         self.waited += waited;
-        let took = self.began.at.elapsed();
+        let plateau = self.detect_burst(host, bytes, waited).and_then(|start| self.end_round(start));
+        self.received += bytes;
+        plateau
+    }
+
+    /// Records a chunk that arrived during a probe. The probe distorts the speeds, so no round ends.
+    pub(super) fn skip(&mut self, host: &Host, bytes: u64, waited: Duration) {
+        if let Some(start) = self.detect_burst(host, bytes, waited) {
+            self.restart(start);
+        }
+        self.received += bytes;
+    }
+
+    /// Returns the moment just before a chunk, unless the chunk followed its predecessor much sooner than usual.
+    fn detect_burst(&mut self, host: &Host, bytes: u64, waited: Duration) -> Option<Mark> {
+        self.chunks += 1;
+        let mean_interval = self.opened_at.elapsed().div_f64(self.chunks as f64);
+        // A stall inflates the mean, after which a smooth connection would look like one endless burst.
+        if waited < mean_interval / 2 && self.burst.borrow().at.elapsed() < LONGEST_ROUND {
+            return None;
+        }
+
+        let start = host.mark().before(bytes);
+        self.burst.send_replace(start);
+        Some(start)
+    }
+
+    /// Ends the round at `end`, if it has lasted long enough.
+    fn end_round(&mut self, end: Mark) -> Option<Plateau> {
+        let took = end.at - self.began.at;
         let round = ((self.began.at - self.opened_at) / 4).clamp(SHORTEST_ROUND, LONGEST_ROUND);
         if took < round || self.received < self.round_bytes {
             return None;
         }
-        let now = Speeds { own: speed(self.received, self.began.at), host: host.speed_since(self.began) };
+
+        let now = Speeds {
+            own: speed(self.received, self.began.at),
+            host: speed(end.bytes_since(self.began), self.began.at),
+        };
         let is_reader_slow = self.waited < took / 2;
         let grows = now.own > GROWTH * self.best.own || now.host > GROWTH * self.best.host;
         self.without_growth = if grows || is_reader_slow { 0 } else { self.without_growth + 1 };
-        self.restart(host);
+        self.restart(end);
         if grows {
             self.best = self.best.max(now);
             self.grew_at = self.began.at;
@@ -103,8 +151,8 @@ impl Rounds {
     }
 
     /// Discards the current measurement interval, and begins a new one.
-    pub(super) fn restart(&mut self, host: &Host) {
-        self.began = host.mark();
+    fn restart(&mut self, start: Mark) {
+        self.began = start;
         self.received = 0;
         self.waited = Duration::ZERO;
     }

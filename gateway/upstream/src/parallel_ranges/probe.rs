@@ -10,9 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::connections_per_host::{Host, REMEMBERED_FOR, Speeds};
+use super::connections_per_host::{Host, Mark, REMEMBERED_FOR, Speeds};
 use super::plateau::Plateau;
 use roadstead_storage::read_ahead::{RangeSource, speed};
 
@@ -41,86 +43,125 @@ pub(super) struct Probes {
 
 impl Probes {
     pub(super) fn new(download: &Range<u64>, smallest: u64) -> Self {
-        let budget = smallest.max((download.end - download.start) / PART_OF_A_DOWNLOAD);
+        let budget = (download.end - download.start) / PART_OF_A_DOWNLOAD;
         Self { end: download.end, smallest, budget, running: None }
     }
 
-    /// Starts a probe, which tests whether more connections are faster. Does nothing if the host allows no more
-    /// connections, or if the download's byte budget for probes is too small for a meaningful measurement. `rest` is
-    /// the number of bytes that the download still has to read.
+    /// Whether it is worth wasting `bytes` for the chance to finish `saved_seconds` earlier.
+    fn can_afford(&self, bytes: u64, saved_seconds: f64) -> bool {
+        bytes <= self.budget || saved_seconds > LARGE_SAVING.as_secs_f64()
+    }
+
+    /// Starts a probe, unless the host allows no more connections, or a meaningful probe would cost too much. `bursts`
+    /// belongs to the download's own connection, which still has `rest` bytes to read.
     pub(super) fn start<E: Send + 'static>(
         &mut self,
         host: &Arc<Host>,
         source: &Arc<dyn RangeSource<E>>,
         plateau: Plateau,
+        bursts: watch::Receiver<Mark>,
         rest: u64,
     ) {
         let Plateau { speeds, ramp, host_before } = plateau;
         let seconds_left = rest as f64 / speeds.own;
-        // Even the smallest probe is too large a part of a small rest, unless twice the speed would be a large saving.
-        if self.smallest > rest / PART_OF_A_DOWNLOAD && seconds_left / 2.0 <= LARGE_SAVING.as_secs_f64() {
-            return;
-        }
         let wanted = self.smallest.max((speeds.own * ramp.as_secs_f64()) as u64);
-        // `least` is the smallest useful size of a speed test: a smaller request would end during TCP slow start. It
-        // also serves as an estimate of the bytes in flight, which a switch to parallel ranges would waste.
+        // A smaller probe than this would end during TCP slow start. It also serves as an estimate of the bytes in
+        // flight, which a switch to parallel ranges would waste.
         let least = self.smallest.max(wanted / 3);
+
         if let Some(before) = host_before {
-            // The host was faster earlier in this download, so the link has spare capacity. No speed test is run,
-            // because packet loss would distort it. Instead, the host is briefly marked as gaining from parallel
-            // ranges, and the ranges themselves show whether that is true.
-            let saved_seconds = seconds_left * (1.0 - speeds.host / before);
-            if least <= self.budget || saved_seconds > LARGE_SAVING.as_secs_f64() {
+            // The host was faster earlier in this download, so the link has spare capacity. No probe is run, because
+            // packet loss would distort it. Instead, the host is briefly marked as gaining from parallel ranges, and
+            // the ranges themselves show whether that is true.
+            if self.can_afford(least, seconds_left * (1.0 - speeds.host / before)) {
                 host.record_gain(Speeds { host: before.min(2.0 * speeds.host), ..speeds }, 5 * ramp);
             }
             return;
         }
-        // The speed test adds about 50 % to the host's current connections, so that the effect stands out from the
-        // normal fluctuation of the total speed.
+
+        // The probe adds about 50 % to the host's current connections, so that the effect stands out from the normal
+        // fluctuation of the total speed.
         let connections = (speeds.host / speeds.own / 2.0).round().max(1.0) as u64;
-        let bytes = wanted.min(self.budget / connections);
-        if bytes < least {
+        let bytes = (self.budget / connections).clamp(least, wanted).min(rest);
+        if !self.can_afford(bytes * connections, seconds_left / 2.0) {
             return;
         }
         let Some(speed_ups) = host.begin_probe(connections as usize) else { return };
-        self.budget -= bytes * connections;
-        let probe = probe(Arc::clone(host), Arc::clone(source), self.end - bytes..self.end, connections, speeds);
-        let task = tokio::spawn(async move { speed_ups[0].run(probe).await.flatten() });
+        self.budget = self.budget.saturating_sub(bytes * connections);
+
+        let probe = Probe { host: Arc::clone(host), range: self.end - bytes..self.end, connections, bursts };
+        let source = Arc::clone(source);
+        let task = tokio::spawn(async move {
+            let transfer = speed_ups[0].run(probe.read(&*source)).await??;
+            drop(speed_ups);
+            probe.evaluate(transfer, speeds).await
+        });
         self.running = Some((AbortOnDropHandle::new(task), plateau));
     }
 }
 
-/// Reads `range` on each of `connections` new connections. If the host's total speed is then clearly higher than
-/// `before`, records that more connections help.
-async fn probe<E: Send>(
+/// Reads `range` on each of `connections` new connections, and observes the effect on the host's total speed.
+struct Probe {
     host: Arc<Host>,
-    source: Arc<dyn RangeSource<E>>,
     range: Range<u64>,
     connections: u64,
-    before: Speeds,
-) -> Option<()> {
-    let bytes = connections * (range.end - range.start);
-    let bodies = (0..connections).map(|_| stream::once(source.open(range.clone())).try_flatten().boxed());
-    let mut pieces = stream::select_all(bodies);
-    let mut received = 0;
-    let mut mark = host.mark();
-    let mut unmeasured = 0;
-    while let Some(piece) = pieces.try_next().await.ok()?.filter(|_| received < bytes) {
-        host.count(piece.len());
-        received += piece.len() as u64;
-        // The measurement restarts after the first eighth of the bytes, which mostly arrive during TCP slow start.
-        if unmeasured == 0 && (bytes / 8..=bytes / 2).contains(&received) {
-            mark = host.mark();
-            unmeasured = received;
+    bursts: watch::Receiver<Mark>,
+}
+
+/// What the connections of a probe received.
+struct Transfer {
+    /// The start of the download's last burst before the probe's first byte.
+    start: Mark,
+    bytes: u64,
+    /// In bytes per second.
+    speed: f64,
+}
+
+impl Probe {
+    async fn read<E: Send>(&self, source: &dyn RangeSource<E>) -> Option<Transfer> {
+        let expected = self.connections * (self.range.end - self.range.start);
+        let bodies = (0..self.connections).map(|_| stream::once(source.open(self.range.clone())).try_flatten().boxed());
+        let mut pieces = stream::select_all(bodies);
+
+        let mut start = None;
+        let mut bytes = 0;
+        let mut untimed = 0;
+        let mut timed_since = Instant::now();
+        while let Some(piece) = pieces.try_next().await.ok()?
+            && bytes < expected
+        {
+            start.get_or_insert_with(|| *self.bursts.borrow());
+            // The first eighth of the bytes is not timed, because it mostly arrives during TCP slow start.
+            if bytes <= expected / 8 {
+                untimed = bytes;
+                timed_since = Instant::now();
+            }
+            self.host.count(piece.len());
+            bytes += piece.len() as u64;
         }
+
+        Some(Transfer { start: start?, bytes, speed: speed(bytes - untimed, timed_since) })
     }
-    let together = host.speed_since(mark);
-    // The increase in total speed counts only up to the speed of the test connections. Anything beyond that came from
-    // the host's other connections, for example as a burst after a lost packet.
-    let added = (together - before.host).min(speed(received - unmeasured, mark.at));
-    if added >= GAIN * connections as f64 * before.own {
-        host.record_gain(Speeds { host: together, ..before }, REMEMBERED_FOR);
-        return Some(());
+
+    /// Records a gain if the probe was fast, and did not take its speed from the host's other connections.
+    async fn evaluate(mut self, transfer: Transfer, before: Speeds) -> Option<()> {
+        self.bursts.mark_unchanged();
+        self.bursts.changed().await.ok()?;
+        let end = *self.bursts.borrow();
+
+        let without_probe = before.host * (end.at - transfer.start.at).as_secs_f64();
+        let extra_bytes = end.bytes_since(transfer.start) as f64 - without_probe;
+        // Anything beyond the probe's own bytes came from other connections, for example after a lost packet.
+        let extra_share = (extra_bytes / transfer.bytes as f64).min(1.0);
+
+        // A probe that fits into one burst seems arbitrarily fast, but its connections are throttled like any other.
+        let full_speed = self.connections as f64 * before.own;
+        let added = extra_share * transfer.speed.min(full_speed);
+        if added < GAIN * full_speed {
+            return None;
+        }
+
+        self.host.record_gain(Speeds { host: before.host + added, ..before }, REMEMBERED_FOR);
+        Some(())
     }
-    None
 }

@@ -1,5 +1,6 @@
 //! A slow body continues in ranges, where that helps. The source takes 100 ms to answer, and gives each connection ten units a second.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -307,4 +308,52 @@ async fn a_source_that_falls_silent_costs_one_timeout() {
     let began = Instant::now();
     assert!(source.split().try_collect::<Vec<_>>().await.is_err());
     assert!(began.elapsed() < 2 * LONG_WAIT);
+}
+
+/// A source that sends a burst of pieces at a fixed interval, as a token bucket does. Its average speed is the usual one.
+struct BurstySource {
+    pieces_per_burst: u32,
+    /// Varies the few milliseconds by which each burst is late.
+    seed: u32,
+}
+
+#[async_trait]
+impl RangeSource<()> for BurstySource {
+    async fn open(&self, range: Range<u64>) -> Result<ByteStream<()>, ()> {
+        let Self { pieces_per_burst, seed } = *self;
+        let opened_at = Instant::now();
+        let Range { start, end } = range;
+
+        let pieces =
+            stream::iter((0..).zip(range.step_by(PIECE))).then(move |(number, offset): (u32, u64)| async move {
+                let burst = number / pieces_per_burst;
+                let jitter = BuildHasherDefault::<DefaultHasher>::new().hash_one((seed, start, burst)) % 4;
+                let within_burst = u64::from(number % pieces_per_burst) / 2;
+                let due = PIECE_TIME * pieces_per_burst * burst + Duration::from_millis(jitter + within_burst);
+                sleep_until(opened_at + due).await;
+                Ok(vec![0; PIECE.min((end - offset) as usize)].into())
+            });
+        Ok(pieces.boxed())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn ranges_start_promptly_if_the_source_throttles_in_bursts() {
+    let layer = 0..64 * UNIT;
+    let on_one_connection = ALONE / 10;
+
+    let mut slow = Vec::new();
+    for pieces_per_burst in [2, 3, 4, 5, 6, 8, 10, 15, 25] {
+        for seed in 0..20 {
+            let source = Arc::new(BurstySource { pieces_per_burst, seed });
+            let began = Instant::now();
+            let body = source.open(layer.clone()).await.unwrap();
+            ParallelRanges::new(UNIT).split(body, layer.clone(), &Arc::default(), source).count().await;
+
+            if began.elapsed() > on_one_connection / 2 {
+                slow.push((pieces_per_burst, seed, began.elapsed()));
+            }
+        }
+    }
+    assert_eq!(slow, []);
 }

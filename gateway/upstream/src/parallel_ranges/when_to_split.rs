@@ -18,10 +18,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
 use roadstead_proto::limits;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
-use super::connections_per_host::Host;
+use super::connections_per_host::{Host, Mark};
 use super::plateau::{Plateau, Rounds};
 use super::probe::Probes;
 use roadstead_storage::ReadBudget;
@@ -184,20 +184,20 @@ impl<E: Send + 'static> SplitBody<E> {
         // happens if the server is so slow to answer new requests that ranges cannot help.
         self.has_failed |= self.ranges.take_if(|ranges| ranges.ahead.end() <= Some(self.rest.start)).is_some();
         let Some(single) = self.single.as_mut().filter(|_| self.ranges.is_none() && !self.has_failed) else { return };
-        let plateau = match self.probes.running.take_if(|(task, _)| task.is_finished()) {
-            Some((_, plateau)) => {
-                single.rounds.restart(&self.host);
-                Some(plateau)
-            }
-            None if self.probes.running.is_some() => None,
-            None => single.rounds.add(&self.host, piece.len() as u64, asked_at.elapsed()),
+
+        let plateau = if self.probes.running.is_some() {
+            single.rounds.skip(&self.host, piece.len() as u64, asked_at.elapsed());
+            self.probes.running.take_if(|(task, _)| task.is_finished()).map(|(_, plateau)| plateau)
+        } else {
+            single.rounds.add(&self.host, piece.len() as u64, asked_at.elapsed())
         };
         if let Some(plateau) = plateau {
-            self.consider_ranges(plateau);
+            let bursts = single.rounds.bursts();
+            self.consider_ranges(plateau, bursts);
         }
     }
 
-    fn consider_ranges(&mut self, plateau: Plateau) {
+    fn consider_ranges(&mut self, plateau: Plateau, bursts: watch::Receiver<Mark>) {
         let bytes_in = |time: Duration| (plateau.speeds.own * time.as_secs_f64()) as u64;
         let rest = self.rest.end.saturating_sub(self.rest.start);
         let is_short =
@@ -207,7 +207,7 @@ impl<E: Send + 'static> SplitBody<E> {
             return;
         }
         if self.host.gains(plateau.speeds).is_none() {
-            self.probes.start(&self.host, &self.source, plateau, rest);
+            self.probes.start(&self.host, &self.source, plateau, bursts, rest);
         }
         let (_, free) = self.host.useful_and_free();
         if self.host.gains(plateau.speeds) == Some(true) && free > 1 {
