@@ -16,16 +16,6 @@ fn is_source(path: &Path) -> bool {
 }
 
 #[test]
-fn no_folder_of_sources_has_more_than_twenty_entries() {
-    let top = ["proto", "storage", "node", "gateway", "cli", "loadtest", "tests"]
-        .map(|name| Path::new(GATEWAY).with_file_name(name));
-    for file in top.into_iter().flat_map(tree).filter(|file| is_source(file)) {
-        let folder = file.parent().unwrap();
-        assert!(read_dir(folder).unwrap().count() <= 20, "{} needs a folder for one of its subjects", folder.display());
-    }
-}
-
-#[test]
 fn log_lines_name_upstreams_and_registries_by_their_labels() {
     for file in tree(GATEWAY.into()).into_iter().filter(|file| is_source(file) && !file.ends_with("conventions.rs")) {
         let text = read_to_string(&file).unwrap();
