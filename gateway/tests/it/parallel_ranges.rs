@@ -47,6 +47,7 @@ async fn no_fault_of_ranges_reaches_the_client() {
         Fault::new(Effect::ExpireRedirects { after: 100 }).skip(8).times(1),
     ];
     for (seed, fault) in (2..).zip(faults) {
+        println!("pulling with {fault:?}");
         let image = Image::builder(seed).layers(&[2_000_000]).build();
         let layer = image.layers()[0].digest();
         let ranges = world.upstream().counters().ranged();

@@ -48,6 +48,9 @@ const SENT_UNITS_MAX: f64 = 1024.0;
 /// Maximum number of attempts to read one range. A duplicate request that is sent to overtake a slow one does not count
 /// as an attempt.
 const ATTEMPTS: usize = 3;
+/// A request that breaks off does not count as an attempt if it delivered more than the range's size divided by this.
+/// The download's first response is closed by then, and a single request for the rest would break off too.
+const PROGRESS_DIVISOR: u64 = 32;
 /// If a range request fails and has delivered no data for this long, the failure is treated as a timeout. Such a
 /// request is not retried, because the client would give up before several timeouts had passed.
 const SILENCE: Duration = Duration::from_secs(2);
@@ -293,7 +296,9 @@ async fn read_range<E: Send>(
     let mut first_byte_at = None;
     let mut unsent = Vec::new();
     let mut sent_at: Option<Instant> = None;
-    for _ in 0..ATTEMPTS {
+    let mut attempts = 0;
+    while attempts < ATTEMPTS {
+        let offset = rest.start;
         let mut active_at = Instant::now();
         let mut take = |piece: Bytes| {
             active_at = Instant::now();
@@ -313,6 +318,9 @@ async fn read_range<E: Send>(
         }
         if rest.is_empty() || !source.allows_parallel() {
             break;
+        }
+        if rest.start - offset <= bytes / PROGRESS_DIVISOR {
+            attempts += 1;
         }
         sleep(limits::RESUME_BACKOFF).await;
     }
