@@ -140,12 +140,14 @@ impl RunningStory {
     /// cancelled the pull.
     fn explanation(&self, steps: &[Step], after: Duration) -> Option<Step> {
         let at_end = |cause, text| Some(Step { after, ..Step::failure(cause, text) });
-        if self.failure.is_some() {
-            return self.failure.clone();
-        }
-        if !self.is_complete && self.log.has_closed_connections() {
+        // A stopping gateway also aborts its downloads, which can fail the body just before its connection is closed.
+        let has_other_cause = self.failure.as_ref().is_some_and(|failure| failure.cause != Some(Cause::Gateway));
+        if !self.is_complete && !has_other_cause && self.log.has_closed_connections() {
             let text = "The gateway stops, and its drain timeout ends before the response is complete.";
             return at_end(Cause::GatewayStopped, text.to_owned());
+        }
+        if self.failure.is_some() {
+            return self.failure.clone();
         }
         if !self.is_complete && !self.is_slow(after) {
             return None;
