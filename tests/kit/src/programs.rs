@@ -39,7 +39,7 @@ fn program(variable: &str, name: &str) -> PathBuf {
     let path = env::var_os(variable).map_or_else(|| built(name), PathBuf::from);
     assert!(
         path.is_file(),
-        "{} not found: run `cargo build --workspace --bins --tests`, or set {variable}",
+        "{} not found: run `cargo build --workspace --tests --bin roadstead --bin test-bucket`, or set {variable}",
         path.display()
     );
     path
