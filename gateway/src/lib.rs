@@ -3,8 +3,8 @@
 //! A pull passes these steps: parse the path, authenticate, authorise, resolve the tag or find the blob, respond.
 
 mod app;
+mod health;
 mod pull;
-mod readiness_and_liveness;
 mod token_endpoint;
 
 pub use app::{Backend, Components, Gateway, ProviderSignIn, StartError, WebSessions};

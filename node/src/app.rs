@@ -26,7 +26,6 @@ use crate::clock_skew::ClockSkew;
 use crate::config::{Components, Config, Formation};
 use crate::directory::Directory;
 use crate::error::{StartError, Stopped, raft_error};
-use crate::gateway_session_expiry::Sessions;
 use crate::local_metadata::LocalMeta;
 use crate::membership::{Leadership, MembershipChanges};
 use crate::raft::config::raft_config;
@@ -39,12 +38,13 @@ use crate::raft::network::{MembershipWatch, Peers};
 use crate::raft::slow_members::SlowMembers;
 use crate::raft::snapshot::{SnapshotFile, Snapshots};
 use crate::raft::{Group, Types};
-use crate::raft_group::announce_address::Greeter;
+use crate::raft_group::greeter::Greeter;
+use crate::sessions::Sessions;
 use crate::status::{Role, Status, role_of};
 use crate::store::files::Closed;
 use crate::store::full_disk::WaitPermit;
 use crate::store::layout::{LOG_FILE, STATE_FILE};
-use crate::store::lock_and_format::DirectoryLock;
+use crate::store::marker::DirectoryLock;
 
 /// How often a raft member sends its last applied log index to the gateways that watch it for changes.
 const WATCH_HEARTBEAT: Duration = Duration::from_millis(500);

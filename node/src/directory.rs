@@ -16,7 +16,7 @@ use crate::store::file_access::FileAccess;
 use crate::store::files::{Closed, sweep_parts, sync_directory, with_path};
 use crate::store::full_disk::{Disk, is_disk_full};
 use crate::store::layout::{LOG_FILE, SNAPSHOT_FILE, STATE_FILE};
-use crate::store::lock_and_format::{self, DirectoryLock, Marker};
+use crate::store::marker::{self, DirectoryLock, Marker};
 use crate::store::state::StateFile;
 
 /// The opened files of a data directory.
@@ -47,11 +47,11 @@ impl Directory {
         };
         check_format(path)?;
         create_private(path).map_err(storage_error)?;
-        let lock = lock_and_format::lock(path)
+        let lock = marker::lock(path)
             .map_err(storage_error)?
             .ok_or_else(|| StartError::InUse { directory: path.to_owned() })?;
         sweep_parts(path).map_err(storage_error)?;
-        let marker = lock_and_format::read(path).map_err(storage_error)?;
+        let marker = marker::read(path).map_err(storage_error)?;
         if let Some(marker) = &marker {
             check_marker(path, marker, config)?;
         }
@@ -66,7 +66,7 @@ impl Directory {
             // is new or its setup was interrupted, so the setup is completed now.
             None if log.is_pristine() => {
                 let marker = Marker { cluster: String::new(), node: config.node_id, joined_after: 0 };
-                lock_and_format::write(path, &marker).map_err(storage_error)?;
+                marker::write(path, &marker).map_err(storage_error)?;
                 marker
             }
             None => return Err(StartError::Incomplete { directory: path.to_owned(), missing: "the marker" }),
@@ -88,7 +88,7 @@ impl Directory {
 /// # Errors
 /// Returns an error if the directory has another format, or if its marker cannot be read.
 pub fn check_format(path: &Path) -> Result<(), StartError> {
-    lock_and_format::read(path).map(drop).map_err(|source| StartError::Storage { directory: path.to_owned(), source })
+    marker::read(path).map(drop).map_err(|source| StartError::Storage { directory: path.to_owned(), source })
 }
 
 /// Creates the directory with access for this user only: the metadata holds names, addresses and token hashes.

@@ -31,9 +31,9 @@ use roadstead_state::{query, read};
 use tokio::time::timeout;
 
 use crate::clock_skew::ClockSkew;
-use crate::gateway_session_expiry::Sessions;
 use crate::raft::config::by_heartbeats;
 use crate::raft::{ApplyAnswer, Group, Types, Write, export};
+use crate::sessions::Sessions;
 use crate::store::full_disk::Disk;
 use crate::store::rows::is_unreadable;
 use crate::store::state::{StateFile, View};

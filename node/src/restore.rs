@@ -27,7 +27,7 @@ use crate::raft::{LogId, Membership, StoredMembership};
 use crate::store::files::damaged;
 use crate::store::full_disk::Disk;
 use crate::store::layout::{LOG_FILE, MARKER_FILE, PART_SUFFIX, SNAPSHOT_FILE};
-use crate::store::lock_and_format::{self, Marker};
+use crate::store::marker::{self, Marker};
 use crate::store::state::AppliedState;
 
 /// After a restore from a backup, the raft log starts at the index `Unix time in milliseconds × this factor`. No raft
@@ -90,7 +90,7 @@ pub fn restore(
         .and_then(|()| new_name())
         .and_then(|cluster| {
             // The marker file is written last, because a data directory counts as set up only once that file exists.
-            lock_and_format::write(directory, &Marker { cluster: cluster.clone(), node: node_id, joined_after: 0 })?;
+            marker::write(directory, &Marker { cluster: cluster.clone(), node: node_id, joined_after: 0 })?;
             Ok(cluster)
         })
         .map_err(|error| failed(io::Error::new(error.kind(), format!("{LOG_FILE}: {error}"))))

@@ -26,7 +26,7 @@ use crate::blob::BlobStore;
 use crate::checksums::ChecksumKeys;
 use crate::cloud::breaker::BUCKET_PROBE_EVERY;
 use crate::cloud::capabilities::{self, Capabilities, CapabilityAnswer, UnusableStore};
-use crate::cloud::credentials_and_retries::{self, Client, ClientError};
+use crate::cloud::client::{self, Client, ClientError};
 use crate::config::{Backend, CHECKSUM_MEMORY_MIN, Cloud, Config, ConfigError};
 use crate::disk_tier::DiskTier;
 use crate::error::{Operation, StorageErrorKind, with_causes};
@@ -151,7 +151,7 @@ pub fn open_backups(backend: &Backend, keys: &ChecksumKeys) -> Result<ClusterObj
 
 fn connect(cloud: &Cloud) -> Result<Arc<dyn ObjectStore>, OpenError> {
     let failed = |error: ClientError| OpenError::Cloud { bucket: cloud.to_string(), source: Box::new(error.into()) };
-    Ok(credentials_and_retries::connect(cloud).map_err(failed)?.bucket.objects)
+    Ok(client::connect(cloud).map_err(failed)?.bucket.objects)
 }
 
 /// Opens a bucket, and checks its format version and capabilities. Fails if the checks show a wrong setting or an
@@ -163,10 +163,10 @@ async fn open_bucket(
     options: Options,
     meter: &Meter,
 ) -> Result<(ObjectTier, Option<Capabilities>), CloudError> {
-    let client = credentials_and_retries::connect(cloud)?;
+    let client = client::connect(cloud)?;
     let objects = ObjectTier::of_bucket(client.bucket.clone(), keys, options);
     let bucket = cloud.to_string();
-    let http = credentials_and_retries::plain_http(cloud)?;
+    let http = client::plain_http(cloud)?;
     let check = BucketCheck { bucket, client, http, keys: keys.clone(), options, meter: meter.clone() };
     let cause = match timeout(CHECK_TIMEOUT, check.run(&check.client)).await {
         Ok(Ok(capabilities)) => return Ok((objects, Some(capabilities))),

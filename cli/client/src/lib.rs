@@ -17,21 +17,17 @@ mod upstream_failure;
 use std::cell::Cell;
 use std::ffi::OsString;
 
-use commands::cache::backup;
-use commands::group::{team, webhook};
 pub use commands::login::credential_helper;
-use commands::rule::check;
-use commands::token::sign_in;
 use commands::{
-    adoption, apply, audit, cache, client_config, doctor, export, group, image, key, login, registry, rule, status,
-    tag, token, upstream, usage, why,
+    adoption, apply, audit, backup, cache, check, client_config, doctor, export, group, image, key, login, registry,
+    rule, sign_in, status, tag, team, token, upstream, usage, webhook, why,
 };
 pub use error::exit_code;
 use output::CommandOutput;
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::connection::{CA_VARIABLE, Connection, ServerAccess};
 use roadstead_cli_common::exit::print;
-pub use runtimes::containerd_hosts_toml::hosts_toml;
+pub use runtimes::containerd::hosts_toml;
 
 /// The end of the help text of every command.
 const AFTER_HELP: &str = "\

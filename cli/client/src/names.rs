@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use roadstead_api::endpoints_and_roles::Endpoint;
+use roadstead_api::endpoints::Endpoint;
 use roadstead_api::{FullRegistry, FullUpstream, Group, GroupQuery, v1};
 use roadstead_cli_common::api::{Api, ApiError, Received};
 use roadstead_cli_common::text_forms::shown;

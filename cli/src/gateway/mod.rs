@@ -4,10 +4,10 @@
 //! The flags and their defaults are in `settings/cluster_options.rs` and `settings/options.rs`.
 
 mod help;
+mod join;
 mod secrets;
 mod settings;
 mod start;
-mod wait_for_cluster;
 
 use std::ffi::OsString;
 use std::fmt;

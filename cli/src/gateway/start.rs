@@ -17,14 +17,14 @@ use roadstead_rpc::{Dialer, ProcessRole};
 use roadstead_ui::WebInterface;
 use tokio_util::sync::CancellationToken;
 
+use super::join::{self, JoinCredentials};
 use super::secrets;
 use super::settings::ClusterSettings;
-use super::wait_for_cluster::{self, JoinCredentials};
 use crate::directory::Directory;
 use crate::settings::Settings;
 use crate::startup::banner::Banner;
+use crate::startup::bootstrap::Configured;
 use crate::startup::certificate_reload::Certificates;
-use crate::startup::configure_or_warn::Configured;
 use crate::startup::error::GATEWAY_FAILED;
 use crate::startup::http_clients::HttpClients;
 use crate::startup::listen::{self, Listeners};
@@ -79,7 +79,7 @@ pub(crate) async fn start(plan: Plan, stop: &CancellationToken) -> Result<Option
     };
     let pulls = SharedListener::from(pulls);
     let admin = SharedListener::from(admin);
-    let joining = wait_for_cluster::join(&*meta, &credentials, stop);
+    let joining = join::join(&*meta, &credentials, stop);
     let joined = not_ready_during(joining, [&pulls, &admin], &settings).await;
     let Some(Configured { configuration, warnings }) = joined? else { return Ok(None) };
 

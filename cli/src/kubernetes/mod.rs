@@ -2,10 +2,10 @@
 //! credential provider for the kubelet.
 
 mod api_server;
-mod containerd_hosts_files;
 mod credential_provider;
 mod flags;
 mod members;
+mod mirror;
 mod secrets;
 mod stuck_pods;
 
@@ -22,7 +22,7 @@ pub(crate) async fn run(command: Command) -> Result<()> {
     match command {
         Command::Setup(flags) => setup(&flags).await,
         Command::Check(flags) => check(&flags).await,
-        Command::Mirror(flags) => containerd_hosts_files::run(&flags).await,
+        Command::Mirror(flags) => mirror::run(&flags).await,
         Command::CredentialProvider => Ok(print(&credential_provider::respond(std::io::stdin())?)?),
     }
 }

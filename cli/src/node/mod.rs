@@ -2,7 +2,7 @@
 
 mod banner;
 mod help;
-mod readiness_and_liveness;
+mod probes;
 mod settings;
 
 use std::io::{self, Write as _};
@@ -24,7 +24,7 @@ use crate::startup::certificate_reload::Certificates;
 use crate::startup::error::{CLOSE_FAILED, NODE_FAILED};
 use crate::startup::{listen, process, process_metrics};
 pub(crate) use help::{AFTER_LONG_HELP, LONG_ABOUT};
-use readiness_and_liveness::Probes;
+use probes::Probes;
 pub(crate) use settings::{NodeOptions, Settings};
 
 /// Reads and validates the settings. Writes nothing.

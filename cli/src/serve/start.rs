@@ -22,13 +22,13 @@ use tokio_util::sync::CancellationToken;
 use super::sign_in_link;
 use crate::directory::{AdminToken, Directory, SecretKey, admin_token, secret_key};
 use crate::settings::Settings;
+use crate::startup::admin_token::put_admin_token;
 use crate::startup::banner::Banner;
+use crate::startup::bootstrap::{ConfigureError, Configured, configure};
 use crate::startup::certificate_reload::Certificates;
-use crate::startup::configure_or_warn::{ConfigureError, Configured, configure};
 use crate::startup::error::{GATEWAY_FAILED, NODE_FAILED};
 use crate::startup::http_clients::HttpClients;
 use crate::startup::listen::Listeners;
-use crate::startup::replace_admin_token::put_admin_token;
 use crate::startup::restore::{Wanted, ensure_first_start, ensure_no_backup, restore_if_new};
 use crate::startup::{blob_stores, gateway_config, process_metrics};
 

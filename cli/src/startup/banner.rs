@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
-use roadstead_api::endpoints_and_roles::ui::SIGN_IN_LINK_LIFETIME;
+use roadstead_api::endpoints::ui::SIGN_IN_LINK_LIFETIME;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::identity_provider::WebUrl;
 use roadstead_proto::configuration::registry::Registry;
@@ -13,7 +13,7 @@ use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::text::shell_word;
 
-use super::initial_registry_and_upstreams::first_registry;
+use super::seed::first_registry;
 use crate::directory::{AdminTokenSource, Directory};
 use crate::settings::anonymous_pull::anonymous_pull_at;
 use crate::settings::{ADMIN_TOKEN_VARIABLE, Settings};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use roadstead_base::telemetry::trace_sampling_and_export::TraceExport;
+use roadstead_base::telemetry::otlp::TraceExport;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio_util::sync::CancellationToken;
 

@@ -5,7 +5,7 @@
 //! directly as the state of its resource.
 
 #[cfg(test)]
-mod docs_tests;
+mod docs;
 pub mod export;
 mod failure;
 mod hcl;

@@ -31,7 +31,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use axum::Router;
 use axum::response::Response;
-use roadstead_api::endpoints_and_roles::Operation;
+use roadstead_api::endpoints::Operation;
 use roadstead_base::http_server::{IncomingRequest, RequestHandler};
 
 use self::router::Route;

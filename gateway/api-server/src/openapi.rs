@@ -2,7 +2,7 @@
 
 use http::StatusCode;
 use roadstead_api as api;
-use roadstead_api::endpoints_and_roles::{Operation, Parameter, ParameterLocation};
+use roadstead_api::endpoints::{Operation, Parameter, ParameterLocation};
 use roadstead_api::schema::UnknownKeys;
 use roadstead_proto::configuration::token::Role;
 use schemars::SchemaGenerator;

@@ -11,7 +11,7 @@ use http::Method;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use multer::Multipart;
-use roadstead_api::endpoints_and_roles::{Parameter, ParameterLocation};
+use roadstead_api::endpoints::{Parameter, ParameterLocation};
 use roadstead_api::schema::{SchemaError, UnknownKeys, conform, has_type};
 use serde_json::{Map, Value};
 

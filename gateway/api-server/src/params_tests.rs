@@ -1,6 +1,6 @@
 use futures::FutureExt as _;
 use http::Request;
-use roadstead_api::endpoints_and_roles::Operation;
+use roadstead_api::endpoints::Operation;
 use roadstead_api::schema::schema_of;
 use roadstead_api::v4;
 use schemars::JsonSchema;

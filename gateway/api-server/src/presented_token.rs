@@ -2,7 +2,7 @@
 
 use http::header::AUTHORIZATION;
 use http::request::Parts;
-use roadstead_access::authentication::parse_authorization_header::Presented;
+use roadstead_access::authentication::credentials::Presented;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::limits;
 

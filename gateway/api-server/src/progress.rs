@@ -10,7 +10,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures::stream;
 use parking_lot::Mutex;
-use roadstead_api::endpoints_and_roles::JSON_LINES;
+use roadstead_api::endpoints::JSON_LINES;
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::time::Instant;

@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue};
-use roadstead_api::endpoints_and_roles::Operation;
+use roadstead_api::endpoints::Operation;
 use serde::Serialize;
 
 use crate::error::ApiError;

@@ -11,7 +11,7 @@ use roadstead_base::limits::buffer_memory::BufferBudget;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
 use roadstead_base::secrets::encryption::Keyring;
 use roadstead_base::telemetry::expiry_warnings::Expiries;
-use roadstead_cache::apply_pins_and_cooldowns::PinsAndCooldowns;
+use roadstead_cache::admission::PinsAndCooldowns;
 use roadstead_cache::cluster::session::Session;
 use roadstead_cache::resolve::Resolver;
 use roadstead_cache::stored_objects::StoredObjects;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use roadstead_base::metrics::by_object::Instrument::Counter;
-use roadstead_base::metrics::by_object::{Family, NO_LABELS, SeriesByObject};
+use roadstead_base::metrics::object_series::Instrument::Counter;
+use roadstead_base::metrics::object_series::{Family, NO_LABELS, SeriesByObject};
 use roadstead_proto::configuration::label::Label;
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::image::namespace::Namespace;

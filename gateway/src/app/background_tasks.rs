@@ -12,12 +12,12 @@ use roadstead_cache::metadata_cache::MetadataCache;
 use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_proto::metadata::outcome::Changed;
 use roadstead_records::audit::{AuditRetention, AuditTasks};
-use roadstead_upkeep::cleanup_policy_timer::AgeLimits;
+use roadstead_upkeep::cleanup::AgeLimits;
 use roadstead_upkeep::entry_quota::EntryQuota;
 use roadstead_upkeep::images_in_use::ImagesInUse;
 use roadstead_upkeep::store_space::SpaceManager;
 use roadstead_upkeep::warm_up_schedule::WarmUpSchedule;
-use roadstead_upkeep::{credential_alerts, daily_sweep_timer, expiry_watch};
+use roadstead_upkeep::{credential_alerts, expiry_watch, sweep};
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::authentication::known_repositories;
 use tokio_util::sync::CancellationToken;
@@ -65,7 +65,7 @@ pub(super) fn start(
     spawn(until(stop, Arc::clone(&services.backups).run()));
 
     // Tasks that delete old cache content, download images on a schedule, and watch those in use.
-    spawn(until(stop, daily_sweep_timer::run(Arc::clone(meta), Arc::clone(clock_check))));
+    spawn(until(stop, sweep::run(Arc::clone(meta), Arc::clone(clock_check))));
     spawn(until(stop, age_limits(services).run()));
     spawn(until(stop, entry_quota(services).run()));
     spawn(until(stop, space_manager(services, inputs.audit_retention).run()));

@@ -8,7 +8,7 @@ use roadstead_cache::cluster::session::Session;
 use roadstead_cache::fetch::blobs::{BlobReader, Blobs, FarRanges};
 use roadstead_cache::fetch::content_access::ContentAccessChecker;
 use roadstead_cache::fetch::coordinator::{Coordinator, Follower, Leader, LeaseAcquirer};
-use roadstead_cache::fetch::join_or_start::RunningDownloads;
+use roadstead_cache::fetch::downloads::RunningDownloads;
 use roadstead_cache::fetch::manifests::{ManifestMemory, Manifests};
 use roadstead_cache::fetch::other_regions::Regions;
 use roadstead_cache::fetch::record::Recorder;

@@ -12,18 +12,18 @@ use roadstead_base::headers::client_address::TrustedProxies;
 use roadstead_base::headers::loop_detection::{self, ClusterNames, LoopDetected};
 use roadstead_base::http_server::{IncomingRequest, RequestHandler};
 use roadstead_base::oci::pull_path::{ApiBase, NO_REGISTRY};
-use roadstead_cache::cooldown_downloads::HeldImages;
+use roadstead_cache::admission::held_images::HeldImages;
 use roadstead_cache::fetch::prefetch::Prefetcher;
 use roadstead_cache::listing::Lister;
-use roadstead_cache::record_use_of_shared_layers::SharedContent;
+use roadstead_cache::shared_content::SharedContent;
 use roadstead_proto::configuration::prefix::Prefix;
 
 use super::api_services::api_services;
 use super::fetch_services::FetchServices;
 use super::services::Services;
 use super::web_interface::is_for_pages;
+use crate::health;
 use crate::pull::{BlobResponder, ManifestResponder, PullAuthorizer, Puller, UnfinishedRequests};
-use crate::readiness_and_liveness;
 use crate::token_endpoint::TokenEndpoint;
 
 /// Handles requests on the public listener. Pull paths are parsed by hand, because an HTTP router would take as long as
@@ -46,7 +46,7 @@ impl PublicHandler {
             token_endpoint: Arc::new(token_endpoint(services)),
             api: Api::new(api_services(services)),
             pages: None,
-            probes: readiness_and_liveness::probes(Arc::clone(&services.health)),
+            probes: health::probes(Arc::clone(&services.health)),
             proxies: TrustedProxies::of(&services.config.trusted_proxies),
             cluster_names: services.keyring.cluster_names(),
         }

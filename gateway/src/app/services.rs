@@ -11,19 +11,19 @@ use roadstead_base::http_exchange::HttpExchange;
 use roadstead_base::reference_clock::ReferenceClock;
 use roadstead_base::secrets::encryption::Keyring;
 use roadstead_base::telemetry::expiry_warnings::Expiries;
-use roadstead_cache::apply_pins_and_cooldowns::PinsAndCooldowns;
-use roadstead_cache::cluster::confirm_own_clock::ClockCheck;
+use roadstead_cache::admission::PinsAndCooldowns;
+use roadstead_cache::admission::checks::CheckRequests;
+use roadstead_cache::admission::history::CooldownHistory;
+use roadstead_cache::admission::withdrawal::Confirmations;
+use roadstead_cache::cluster::clock_check::ClockCheck;
 use roadstead_cache::cluster::keep_alive_reports::stagger;
 use roadstead_cache::cluster::session::Session;
-use roadstead_cache::confirm_held_digest::Confirmations;
 use roadstead_cache::fetch::blobs::Blobs;
 use roadstead_cache::fetch::manifests::ManifestMemory;
 use roadstead_cache::fetch::other_regions::Regions;
 use roadstead_cache::fetch::record::Recorder;
 use roadstead_cache::fetch::spool::SpoolSpace;
-use roadstead_cache::history_for_cooldowns::CooldownHistory;
 use roadstead_cache::metadata_cache::MetadataCache;
-use roadstead_cache::request_checks::CheckRequests;
 use roadstead_cache::resolve::Resolver;
 use roadstead_cache::stored_objects::StoredObjects;
 use roadstead_cache::warm_up::WarmUp;
@@ -45,7 +45,7 @@ use roadstead_upkeep::backups::Backups;
 use roadstead_upkeep::store_space::{BucketOwner, Scrubber};
 use roadstead_upkeep::webhook_client::WebhookClient;
 use roadstead_upstream::UpstreamClient;
-use roadstead_upstream::authentication::refused_password_backoff::RefusedCredentials;
+use roadstead_upstream::authentication::credential_guard::RefusedCredentials;
 use roadstead_upstream::health::cluster_failures::ClusterFailures;
 use roadstead_upstream::parallel_ranges::ParallelRanges;
 use roadstead_upstream::passwords::Passwords;
@@ -55,7 +55,7 @@ use tokio_util::task::TaskTracker;
 
 use super::components::{Components, StartError};
 use super::fetch_services::{FetchServices, Metrics};
-use crate::readiness_and_liveness::Health;
+use crate::health::Health;
 
 /// Memory budget, in bytes, for the buffers of all running downloads together. It includes the recent bytes that stay
 /// in memory when a large download is buffered in a file.

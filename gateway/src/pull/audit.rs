@@ -12,7 +12,7 @@ use roadstead_records::audit::audited_requests::is_audited;
 use roadstead_records::audit::body::AuditedBody;
 use roadstead_records::audit::record::{AuditedPull, PullOutcome};
 
-use super::request_and_response_types::{PullResponse, RequestHead};
+use super::response::{PullResponse, RequestHead};
 use super::route::{Operation, Pull};
 use super::{Puller, respond};
 

@@ -16,8 +16,8 @@ use roadstead_cache::fetch::blob_bytes::{BlobBytes, BlobSource};
 use roadstead_cache::fetch::blobs::Blobs;
 use roadstead_cache::fetch::client_body::ClientBody;
 use roadstead_cache::fetch::prefetch::Prefetcher;
-use roadstead_cache::record_use_of_shared_layers::SharedContent;
 use roadstead_cache::resolve::ServeError;
+use roadstead_cache::shared_content::SharedContent;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::media_type::OCTET_STREAM;
@@ -29,8 +29,8 @@ use super::bucket_redirect;
 use super::metrics::PullMetrics;
 use super::multipart::Multipart;
 use super::range::{self, Selection};
-use super::request_and_response_types::{PullResponse, RequestHead};
 use super::respond::{ResponseHead, accept_ranges, not_modified, redirected, respond, stream, unchanged};
+use super::response::{PullResponse, RequestHead};
 
 /// Responds to requests for blobs.
 pub(crate) struct BlobResponder {

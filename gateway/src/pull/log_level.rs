@@ -5,7 +5,7 @@ use roadstead_base::headers::cache_status::CacheStatus;
 use tracing::{debug, info, warn};
 
 use super::error::PullError;
-use super::request_and_response_types::RequestHead;
+use super::response::RequestHead;
 
 /// Longer paths are cut, so that a client cannot fill the log. Real image paths are shorter.
 const LOGGED_PATH_MAX: usize = 600;

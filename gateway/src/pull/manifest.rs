@@ -8,18 +8,18 @@ use http::header::WARNING;
 use http::request::Parts;
 use http::{HeaderValue, Method};
 use roadstead_access::authorization::{Candidate, Candidates};
-use roadstead_cache::apply_pins_and_cooldowns::Served;
-use roadstead_cache::cooldown_downloads::HeldImages;
+use roadstead_cache::admission::Served;
+use roadstead_cache::admission::held_images::HeldImages;
 use roadstead_cache::fetch::error::FetchError;
 use roadstead_cache::fetch::prefetch::{Prefetcher, Scope};
-use roadstead_cache::record_use_of_shared_layers::SharedContent;
 use roadstead_cache::resolve::ServeError;
+use roadstead_cache::shared_content::SharedContent;
 use roadstead_records::statistics::UsageLog;
 
 use super::metrics::PullMetrics;
 use super::range::{self, Selection};
-use super::request_and_response_types::{OtherImage, PullResponse};
 use super::respond::{ResponseHead, not_modified, respond, unchanged};
+use super::response::{OtherImage, PullResponse};
 
 /// Responds to requests for manifests.
 pub(crate) struct ManifestResponder {

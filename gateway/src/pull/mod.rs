@@ -1,9 +1,10 @@
 //! Handles a pull, from top to bottom: parse, authorise, list the candidates, try them in order, respond and record.
 
 mod audit;
+mod authorizer;
 mod blob;
 mod bucket_redirect;
-mod challenge_or_deny;
+mod client_limit;
 mod error;
 mod log_level;
 mod manifest;
@@ -12,12 +13,11 @@ mod multipart;
 mod not_found_hint;
 pub mod range;
 mod referrers;
-mod request_and_response_types;
-mod requests_per_client;
 mod respond;
+mod response;
 pub mod route;
+mod story;
 mod tag_list;
-mod when_story_starts;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,21 +29,21 @@ use roadstead_base::http_server::Authentication;
 use tokio::time::timeout;
 use tracing::{Instrument as _, info_span};
 
+pub(crate) use self::authorizer::PullAuthorizer;
 pub(crate) use self::blob::BlobResponder;
-pub(crate) use self::challenge_or_deny::PullAuthorizer;
+pub(crate) use self::client_limit::UnfinishedRequests;
+use self::client_limit::client_key;
 use self::error::{PullError, render};
 pub(crate) use self::manifest::ManifestResponder;
 use self::metrics::PullMetrics;
 use self::not_found_hint::pull_error;
-use self::request_and_response_types::{NO_CONTENT, OtherImage, PullResponse, RequestHead};
-pub(crate) use self::requests_per_client::UnfinishedRequests;
-use self::requests_per_client::client_key;
+use self::response::{NO_CONTENT, OtherImage, PullResponse, RequestHead};
 use self::route::{Operation, Pull, PullRequest};
-use self::when_story_starts::PullStory;
+use self::story::PullStory;
 use roadstead_access::authentication::Principal;
 use roadstead_access::authentication::challenge::ChallengeReason;
 use roadstead_access::authorization::{Candidate, Candidates};
-use roadstead_cache::apply_pins_and_cooldowns::PinsAndCooldowns;
+use roadstead_cache::admission::PinsAndCooldowns;
 use roadstead_cache::fetch::error::FetchError;
 use roadstead_cache::listing::Lister;
 use roadstead_cache::resolve::{Recheck, Resolver, ServeError};

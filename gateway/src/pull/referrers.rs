@@ -8,8 +8,8 @@ use roadstead_cache::resolve::ServeError;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::media_type::OCI_INDEX;
 
-use super::request_and_response_types::PullResponse;
 use super::respond::list;
+use super::response::PullResponse;
 
 const FILTERS_APPLIED: HeaderName = HeaderName::from_static("oci-filters-applied");
 

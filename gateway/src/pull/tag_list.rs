@@ -10,8 +10,8 @@ use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::image::namespace::Namespace;
 use serde::Serialize;
 
-use super::request_and_response_types::PullResponse;
 use super::respond;
+use super::response::PullResponse;
 use super::route::ListPage;
 
 #[derive(Serialize)]

@@ -10,9 +10,8 @@ mod assets;
 mod browser;
 #[macro_use]
 mod components;
-mod check_origin_and_session;
 mod cookie_encryption;
-mod cross_site_forms;
+mod csrf;
 mod documentation;
 mod error;
 mod fields;
@@ -22,8 +21,9 @@ mod pages;
 mod progress;
 mod search_text;
 mod security_headers;
+mod service;
 mod sign_in;
 mod visit;
 
-pub use check_origin_and_session::WebInterface;
+pub use service::WebInterface;
 pub use sign_in::SignInLink;

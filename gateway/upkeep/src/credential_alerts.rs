@@ -6,7 +6,7 @@ use std::sync::Arc;
 use roadstead_proto::clock::Clock;
 use roadstead_records::audit::queue::AuditLog;
 use roadstead_records::audit::record::ChangeRecord;
-use roadstead_upstream::authentication::refused_password_backoff::RefusedCredentials;
+use roadstead_upstream::authentication::credential_guard::RefusedCredentials;
 use tokio::sync::mpsc;
 
 pub async fn run(

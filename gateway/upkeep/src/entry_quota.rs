@@ -18,7 +18,7 @@ use roadstead_records::statistics::UsageLog;
 use tokio::time::sleep;
 use tracing::{debug, warn};
 
-use roadstead_cache::cluster::confirm_own_clock::ClockCheck;
+use roadstead_cache::cluster::clock_check::ClockCheck;
 use roadstead_cache::stored_objects::StoredObjects;
 
 use crate::metrics::UpkeepMetrics;

@@ -2,13 +2,13 @@
 //! notices and alerts.
 
 pub mod backups;
-pub mod cleanup_policy_timer;
+pub mod cleanup;
 pub mod credential_alerts;
-pub mod daily_sweep_timer;
 pub mod entry_quota;
 pub mod expiry_watch;
 pub mod images_in_use;
 pub mod metrics;
 pub mod store_space;
+pub mod sweep;
 pub mod warm_up_schedule;
 pub mod webhook_client;

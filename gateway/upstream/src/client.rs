@@ -28,18 +28,18 @@ use roadstead_proto::{limits, trace};
 use tokio::sync::mpsc;
 use url::Url;
 
-use crate::authentication::bearer_token_and_realm_trust::{Authorization, UpstreamTokens};
-use crate::authentication::refused_password_backoff::{CredentialGuard, RefusedCredentials, UpstreamAccount};
+use crate::authentication::credential_guard::{CredentialGuard, RefusedCredentials, UpstreamAccount};
+use crate::authentication::token::{Authorization, UpstreamTokens};
 use crate::error::{Result, UpstreamFault};
-use crate::health::by_source::{Circuit, CircuitBreakers, REPORTED_SOURCES_MAX};
 use crate::health::rate_budget::RateLimitStatus;
+use crate::health::source::{Circuit, CircuitBreakers, REPORTED_SOURCES_MAX};
 use crate::passwords::Passwords;
-use crate::protocol::attribute_traffic_to_clients::{RequestCounter, StatisticsSink};
-use crate::protocol::classify_response::retry_after;
+use crate::protocol::accounting::{RequestCounter, StatisticsSink};
+use crate::protocol::challenge::SentChallenge;
 use crate::protocol::concurrency_limits::request_slots;
 use crate::protocol::deadline::Deadline;
-use crate::protocol::host_in_errors;
-use crate::protocol::parse_challenge::SentChallenge;
+use crate::protocol::error_context;
+use crate::protocol::status::retry_after;
 
 /// How long the gateway avoids parallel range requests to an upstream that has ignored or refused one, or has sent a
 /// damaged layer. After a 429 or 503, a host also gets fewer parallel ranges and prefetches for this long.
@@ -381,7 +381,7 @@ impl UpstreamClient {
         let request =
             HttpRequest { method, url: url.clone(), headers, body: None, timeout, bulk, referred_by, group, ca };
         deadline.waits_for(url);
-        host_in_errors::send(&*self.exchange, request).await
+        error_context::send(&*self.exchange, request).await
     }
 }
 

@@ -5,8 +5,8 @@ use http::header::{LOCATION, RETRY_AFTER};
 use proptest::prelude::*;
 
 use super::*;
-use crate::protocol::classify_response::retry_after;
 use crate::protocol::redirect_url::redirect_target;
+use crate::protocol::status::retry_after;
 
 fn parse_wait(text: &str, now: u64) -> Option<Duration> {
     let mut headers = HeaderMap::new();

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_base::metrics::by_object::Instrument::{Counter, Gauge, Histogram};
-use roadstead_base::metrics::by_object::{Family, NO_LABELS, SeriesByObject};
+use roadstead_base::metrics::object_series::Instrument::{Counter, Gauge, Histogram};
+use roadstead_base::metrics::object_series::{Family, NO_LABELS, SeriesByObject};
 use roadstead_proto::configuration::label::Label;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::SourceId;

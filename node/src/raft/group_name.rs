@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use roadstead_rpc::pb::raft::v1 as pb;
 
-use crate::store::lock_and_format::{self, Marker};
+use crate::store::marker::{self, Marker};
 
 /// Generates a random, unique group name.
 pub(crate) fn new_name() -> io::Result<String> {
@@ -93,10 +93,7 @@ impl GroupName {
                 requested: name.to_owned(),
             }),
             _ => {
-                lock_and_format::write(
-                    &self.directory,
-                    &Marker { cluster: name.to_owned(), node: self.node, joined_after },
-                )?;
+                marker::write(&self.directory, &Marker { cluster: name.to_owned(), node: self.node, joined_after })?;
                 self.joined_after.store(joined_after, Ordering::SeqCst);
                 let _ = self.name.set(name.to_owned());
                 Ok(())

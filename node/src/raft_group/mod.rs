@@ -1,4 +1,4 @@
 //! The raft group of a member: its status, and how a member announces a new address to it.
 
-pub(crate) mod announce_address;
+pub(crate) mod greeter;
 mod status;

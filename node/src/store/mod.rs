@@ -6,6 +6,6 @@ pub(crate) mod file_access;
 pub(crate) mod files;
 pub(crate) mod full_disk;
 pub(crate) mod layout;
-pub(crate) mod lock_and_format;
+pub(crate) mod marker;
 pub(crate) mod rows;
 pub(crate) mod state;

@@ -11,10 +11,9 @@ mod cache;
 pub mod configuration;
 #[cfg(any(test, feature = "test-util"))]
 pub mod conformance;
-pub(crate) mod eviction_and_protection;
-mod gateway_sessions_and_leases;
+pub(crate) mod eviction;
+mod leases;
 #[cfg(any(test, feature = "test-util"))]
-#[path = "testing/memory.rs"]
 pub mod memory;
 pub mod query;
 pub mod read;
@@ -23,7 +22,7 @@ mod resource_tables;
 pub mod rows;
 mod sign_outs;
 mod stored;
-mod sweep_expired_rows;
+mod sweep;
 pub mod table;
 
 use resource_tables::{Resource, load_resources};
@@ -40,8 +39,8 @@ use rows::{RowsError, RowsMut, load, store};
 use table::{Table, id_key};
 
 use crate::configuration::{
-    cleanup_settings_and_schedule, first_start, groups, identity_providers, links, prefixes, registries,
-    rules_and_pins, signing_keys, tokens, upstreams, verdicts, webhooks,
+    cleanup_policies, first_start, groups, identity_providers, links, prefixes, registries, rules, signing_keys,
+    tokens, upstreams, verdicts, webhooks,
 };
 
 /// What a command needs while it is applied: the metadata tables, its raft log index (revision), and the counters with
@@ -161,11 +160,11 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::ReleasePrefix(prefix) => prefixes::release(context, prefix),
         Command::DeleteGroup(id) => groups::delete(context, *id),
         Command::ChangeRules { group, rules, unpinned, if_rules } => {
-            rules_and_pins::change(context, *group, rules, unpinned, if_rules)
+            rules::change(context, *group, rules, unpinned, if_rules)
         }
         Command::ChangeTeams { group, teams } => groups::change_teams(context, *group, teams),
         Command::ChangeVerdicts { group, add, remove } => verdicts::change(context, *group, add, remove),
-        Command::ConfirmDigest { tag, digest } => cache::tags_and_routes::confirm_digest(context, tag, *digest),
+        Command::ConfirmDigest { tag, digest } => cache::tags::confirm_digest(context, tag, *digest),
         Command::QueueChecks(runs) => records::checks::queue(context, runs),
         Command::ClaimCheck { group, check } => records::checks::claim(context, *group, check),
         Command::ReportCheck(report) => records::checks::report(context, report),
@@ -214,31 +213,29 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::DeleteClaimRule(id) => identity_providers::delete_rule(context, *id),
         Command::PutGitLab { url, rules } => identity_providers::put_gitlab(context, url, rules),
         Command::DeleteGitLab => identity_providers::delete_gitlab(context),
-        Command::CreateCleanupPolicy { group, settings } => {
-            cleanup_settings_and_schedule::create(context, *group, *settings)
-        }
-        Command::UpdateCleanupPolicy(update) => cleanup_settings_and_schedule::update(context, update),
-        Command::DeleteCleanupPolicy(group) => cleanup_settings_and_schedule::delete(context, *group),
+        Command::CreateCleanupPolicy { group, settings } => cleanup_policies::create(context, *group, *settings),
+        Command::UpdateCleanupPolicy(update) => cleanup_policies::update(context, update),
+        Command::DeleteCleanupPolicy(group) => cleanup_policies::delete(context, *group),
         Command::EvictUnused { region, group, protected, confirmed } => {
-            eviction_and_protection::evict_unused(context, region, *group, protected, *confirmed)
+            eviction::evict_unused(context, region, *group, protected, *confirmed)
         }
         Command::DropUnused { group, upstream, unused_since, after } => {
-            cache::drop_entries_over_quota::drop_unused(context, *group, *upstream, *unused_since, after.as_deref())
+            cache::quota::drop_unused(context, *group, *upstream, *unused_since, after.as_deref())
         }
-        Command::OpenSession(registration) => gateway_sessions_and_leases::open_session(context, registration),
-        Command::EndSessions(ids) => gateway_sessions_and_leases::end_sessions(context, ids),
-        Command::ExpireSessions(ids) => gateway_sessions_and_leases::expire_sessions(context, ids),
-        Command::Acquire(request) => gateway_sessions_and_leases::acquire(context, request),
-        Command::Release { key, token } => gateway_sessions_and_leases::release(context, key, *token),
+        Command::OpenSession(registration) => leases::open_session(context, registration),
+        Command::EndSessions(ids) => leases::end_sessions(context, ids),
+        Command::ExpireSessions(ids) => leases::expire_sessions(context, ids),
+        Command::Acquire(request) => leases::acquire(context, request),
+        Command::Release { key, token } => leases::release(context, key, *token),
         Command::Complete(completion) => cache::entries::complete(context, completion),
         Command::RecordAccess(access) => cache::entries::record_access_by_head(context, access),
-        Command::PurgeEntry(entry) => cache::remove_entries::purge(context, entry),
-        Command::EvictObjects(eviction) => eviction_and_protection::evict(context, eviction),
+        Command::PurgeEntry(entry) => cache::removal::purge(context, entry),
+        Command::EvictObjects(eviction) => eviction::evict(context, eviction),
         Command::RetireObjects { region, objects } => stored::objects::retire_objects(context, region, objects),
         Command::ForgetRetired { region, objects } => stored::objects::forget(context, region, objects),
-        Command::RecordRoute(key, route) => cache::tags_and_routes::record_route(context, key, route),
+        Command::RecordRoute(key, route) => cache::tags::record_route(context, key, route),
         Command::DropInvalidated => cache::invalidated_entries::drop_next(context),
-        Command::Sweep(confirmed) => sweep_expired_rows::step(context, *confirmed),
+        Command::Sweep(confirmed) => sweep::step(context, *confirmed),
         Command::RecordUsage { region, touches } => cache::entries::record_usage(context, region, touches),
         Command::RecordStories(stories) => records::stories::record(context, stories),
         Command::RecordStatistics(rows) => records::statistics::record(context, rows),

@@ -16,7 +16,7 @@ use roadstead_state::rows::{Rows as _, RowsMut as _};
 use roadstead_state::table::{self, Table};
 
 use crate::objects::{digests, eviction};
-use crate::rules_and_pins::change_rules;
+use crate::rules::change_rules;
 use crate::world::{World, by_digest, tag};
 
 const GROUP: GroupId = GroupId(1);

@@ -24,7 +24,7 @@ use roadstead_state::rows::RowsMut as _;
 use roadstead_state::table::{self, Table};
 use roadstead_state::{query, read};
 
-use crate::statistics_by_image::pulled;
+use crate::image_statistics::pulled;
 use crate::world::{World, by_digest, tag};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);

@@ -16,7 +16,7 @@ pub use roadstead_proto::limits::PER_PAGE_MAX;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::endpoints_and_roles::{Arguments, Lines, Operation, Request};
+use crate::endpoints::{Arguments, Lines, Operation, Request};
 
 /// Limit for a response body, or for one line of it, in bytes. No response of the API comes close.
 const BODY_MAX: usize = 64 * 1024 * 1024;

@@ -1,4 +1,4 @@
-//! The management API as its server and its clients see it: the JSON types, the [`endpoints_and_roles`] and a typed [`client`].
+//! The management API as its server and its clients see it: the JSON types, the [`endpoints`] and a typed [`client`].
 //!
 //! The gateway, the web interface, the command line and the Terraform provider share these types. The OpenAPI document
 //! is generated from them, and their doc comments are its descriptions. In a request, every optional field may be left
@@ -12,7 +12,7 @@ mod named_enum;
 pub mod client;
 pub mod csv;
 pub mod embedded_secrets;
-pub mod endpoints_and_roles;
+pub mod endpoints;
 pub mod entry_id;
 pub mod forecast;
 pub mod iso8601;
@@ -24,7 +24,7 @@ mod secret_field;
 pub mod spec;
 mod time;
 
-pub use endpoints_and_roles::{Request, v1, v4};
+pub use endpoints::{Request, v1, v4};
 pub use platform::{Platform, PlatformError};
 pub use reports::*;
 pub use resources::*;

@@ -3,7 +3,7 @@
 //! A new field is first added to `proto/schema/`, from which the code in [`crate::pb`] is generated. Its name is then
 //! added to a row of the macro call that generates both encoding and decoding. For example, the row
 //! `Lease { session, token }` converts the struct `Lease` with its two fields. The rows for structs are in
-//! `field_by_field.rs` and `reshaped.rs`, and those for enums in `command.rs`, `lease.rs`, `outcome.rs` and `query.rs`.
+//! `structs.rs` and `reshaped.rs`, and those for enums in `command.rs`, `lease.rs`, `outcome.rs` and `query.rs`.
 //! `macros.rs` explains their syntax. The domain type defines what a value means and which values are valid.
 
 #[macro_use]
@@ -11,13 +11,13 @@ mod macros;
 
 mod codec;
 mod command;
-mod field_by_field;
 mod field_types;
 mod hand_written;
 mod lease;
 mod outcome;
 mod query;
 mod reshaped;
+mod structs;
 
 pub use codec::{DecodeError, Record};
 pub use hand_written::group_of_row;

@@ -13,7 +13,7 @@ use object_store::path::Path;
 use object_store::signer::{Method, Url};
 use object_store::{Error, ObjectStore, ObjectStoreExt as _, WriteMultipart};
 
-use super::credentials_and_retries::Client;
+use super::client::Client;
 use crate::error::{Operation, StorageError};
 use crate::object::{ignore_missing, without_object};
 use crate::paths;

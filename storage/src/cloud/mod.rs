@@ -6,8 +6,8 @@
 mod aws_identity;
 pub(crate) mod breaker;
 pub mod capabilities;
+pub(crate) mod client;
 mod connector;
-pub(crate) mod credentials_and_retries;
 mod http;
 mod timeouts;
 

@@ -8,7 +8,7 @@ use roadstead_proto::configuration::secret::Secret;
 
 use super::*;
 use crate::blob::BlobStore as _;
-use crate::cloud::credentials_and_retries::connect_through;
+use crate::cloud::client::connect_through;
 use crate::config::{Cloud, S3, S3Credentials, Service};
 use crate::error::StorageErrorKind;
 use crate::object::{ObjectTier, Options};

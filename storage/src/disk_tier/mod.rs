@@ -6,7 +6,7 @@
 
 mod eviction_order;
 mod file;
-mod folder_and_size_limit;
+mod folder;
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -28,7 +28,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
 pub use self::file::BlockTags;
-use self::folder_and_size_limit::Folder;
+use self::folder::Folder;
 use crate::checksums::{BLOCK_BYTES, ChecksumKeys};
 use crate::config::DiskConfig;
 use crate::error::Result;

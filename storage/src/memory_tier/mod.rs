@@ -35,11 +35,11 @@
 //! memory. Otherwise five hundred such consumers would keep five hundred chunks, 2 GiB.
 
 mod admission;
-mod chunks_loaded_at_once;
 mod loader;
 mod range_reader;
 mod store;
 #[cfg(any(test, feature = "test-util"))]
 mod testing;
+mod window;
 
 pub use store::{Memory, TieredStore};

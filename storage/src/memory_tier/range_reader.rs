@@ -12,8 +12,8 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::admission::{ChunkState, ExpiringChunk, choose_holder};
-use super::chunks_loaded_at_once::Window;
 use super::loader::{LoadedObject, Loader};
+use super::window::Window;
 use crate::blob::ITEM_MAX_BYTES;
 use crate::checksums::BLOCK_BYTES;
 use crate::error::{Operation, Result, StorageError, TaskAborted};

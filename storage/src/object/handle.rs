@@ -12,8 +12,8 @@ use tokio::sync::Semaphore;
 
 use super::error::{from_file_error, ignore_missing, translate};
 use super::format_marker::check_present;
+use super::key_lock::Writers;
 use super::local::LocalDirectory;
-use super::one_writer_per_key::Writers;
 use super::upload_concurrency::Options;
 use crate::checksums::ChecksumKeys;
 use crate::error::{Operation, Result, StorageError};

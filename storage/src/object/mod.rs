@@ -4,15 +4,16 @@
 //! log are stored beside the objects, as [`Segments`], and so are the [`ClusterObjects`].
 
 mod audit_log_segments;
+mod blocks;
 mod cluster_objects;
 mod error;
 mod format_marker;
 mod handle;
+mod key_lock;
 mod leftovers;
 mod list;
 mod local;
 mod multipart_upload;
-mod one_writer_per_key;
 mod plain_error;
 mod read;
 mod stored_checksums;
@@ -20,7 +21,6 @@ mod stored_checksums;
 mod testing;
 mod tier;
 mod upload_concurrency;
-mod verify_blocks;
 mod write;
 
 pub use crate::paths::{BackupKind, BackupName, BackupPart, SegmentName};

@@ -16,9 +16,9 @@ use object_store::ObjectStoreExt as _;
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::limits::CHUNK_BYTES;
 
+use super::blocks::Blocks;
 use super::handle::Inner;
 use super::stored_checksums;
-use super::verify_blocks::Blocks;
 use crate::blob::{BlobStream, check_range};
 use crate::checksums::BLOCK_BYTES;
 use crate::error::{Damage, Operation, Result, StorageError};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use object_store::ObjectStoreExt as _;
 use roadstead_proto::cache::entry::ObjectKey;
 
+use super::blocks::Blocks;
 use super::error::translate;
 use super::handle::Inner;
-use super::verify_blocks::Blocks;
 use crate::checksums::{Checksums, ChecksumsError, encoded_len};
 use crate::error::{Damage, Operation, Result, StorageError, TaskAborted};
 use crate::paths;

@@ -30,7 +30,7 @@ use tracing::{debug, warn};
 
 use super::error::{from_file_error, translate};
 use super::handle::Inner;
-use super::one_writer_per_key::KeyGuard;
+use super::key_lock::KeyGuard;
 use super::{multipart_upload, stored_checksums};
 use crate::blob::{ObjectStat, PutBody};
 use crate::checksums::ChecksumBuilder;

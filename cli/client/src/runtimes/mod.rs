@@ -4,7 +4,7 @@
 //!
 //! The generated configuration matches the examples in `docs/guides/clients.md`.
 
-pub(crate) mod containerd_hosts_toml;
+pub(crate) mod containerd;
 mod docker;
 mod podman;
 
@@ -177,7 +177,7 @@ impl Runtime {
         match self {
             Self::Docker => Ok(docker::leads(docker::settings(machine, address)?.as_ref(), address)),
             Self::Podman => Ok(podman::leads(&podman::files(machine)?, address)),
-            Self::Containerd => Ok(containerd_hosts_toml::leads(&containerd_hosts_toml::files(machine)?, address)),
+            Self::Containerd => Ok(containerd::leads(&containerd::files(machine)?, address)),
         }
     }
 
@@ -196,7 +196,7 @@ impl Runtime {
                 program.is_none_or(|program| docker::is_at_least(program, docker::MIRROR_PATH_SINCE)),
             ),
             Self::Podman => podman::paste(address),
-            Self::Containerd => containerd_hosts_toml::paste(address),
+            Self::Containerd => containerd::paste(address),
         }
     }
 
@@ -206,7 +206,7 @@ impl Runtime {
         let mut words = match self {
             Self::Docker | Self::Podman => vec!["pull".to_owned()],
             Self::Containerd => {
-                let folder = machine.etc.join(containerd_hosts_toml::FOLDER).display().to_string();
+                let folder = machine.etc.join(containerd::FOLDER).display().to_string();
                 vec!["images".to_owned(), "pull".to_owned(), "--hosts-dir".to_owned(), folder]
             }
         };

@@ -11,7 +11,7 @@ use std::fmt::Display;
 use reqwest::tls::TlsInfo;
 use reqwest::{StatusCode, redirect};
 use roadstead_api::client::{Client, PER_PAGE_MAX, Page, ResponseError};
-use roadstead_api::endpoints_and_roles::{Lines, Request};
+use roadstead_api::endpoints::{Lines, Request};
 use roadstead_https::{HttpVersion, Proxies, client_builder};
 use roadstead_proto::certificate_expiry::expiry;
 use roadstead_proto::image_reference::without_command;

@@ -1,7 +1,7 @@
 //! Builds the error message for a 404 of the management API. The response says only "404 Not found", so the kind and
 //! the ID of the missing object are taken from the request.
 
-use roadstead_api::endpoints_and_roles::Arguments;
+use roadstead_api::endpoints::Arguments;
 
 use crate::text_forms::shown;
 

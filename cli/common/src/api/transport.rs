@@ -7,7 +7,7 @@ use http::header::ACCEPT;
 use http::{HeaderValue, Request, Response};
 use roadstead_api::client::{ResponseError, Transport};
 use roadstead_api::embedded_secrets::has_secret;
-use roadstead_api::endpoints_and_roles::JSON_LINES;
+use roadstead_api::endpoints::JSON_LINES;
 use roadstead_proto::configuration::secret::Secret;
 use url::Url;
 

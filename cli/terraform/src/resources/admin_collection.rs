@@ -2,7 +2,7 @@
 //! `roadstead_claim_rule`.
 
 use async_trait::async_trait;
-use roadstead_api::endpoints_and_roles::{Endpoint, Request};
+use roadstead_api::endpoints::{Endpoint, Request};
 use serde_json::json;
 
 use crate::failure::Failure;

@@ -1,8 +1,8 @@
 //! The web interface, as a browser without JavaScript uses it. `tests/e2e` tests it in a real one.
 
 mod adoption;
-mod audit_and_why;
 mod cluster;
+mod diagnosis;
 mod documentation;
 mod images;
 mod issuer;

@@ -10,24 +10,24 @@
 
 pub mod challenge;
 pub mod credential_kind;
+pub mod credentials;
 pub mod error;
 pub mod first_signing_key;
+pub mod grace_period;
 pub mod identity_providers;
 pub mod jwt;
-pub mod parse_authorization_header;
-mod principals_and_roles;
+mod principal;
 pub mod scope;
-pub mod tokens_without_nodes;
 pub mod web_session;
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use credential_kind::CredentialKind;
+use credentials::Presented;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue};
 use jwt::{Subject, VerifiedJwt};
-use parse_authorization_header::Presented;
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::clock::Clock;
@@ -40,7 +40,7 @@ use roadstead_proto::time::Timestamp;
 use crate::authentication::error::AuthError;
 use crate::authentication::identity_providers::IdentityProviders;
 
-pub use principals_and_roles::{AuthenticatedPrincipal, Principal, PrincipalKind, PrincipalName};
+pub use principal::{AuthenticatedPrincipal, Principal, PrincipalKind, PrincipalName};
 
 /// Verifies the credentials of requests.
 pub struct Authenticator {

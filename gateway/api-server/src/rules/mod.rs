@@ -1,4 +1,4 @@
 //! Checks a rule of a group before it is added.
 
-pub(crate) mod completion_and_doubts;
+pub(crate) mod completion;
 pub(crate) mod trial;

@@ -7,6 +7,7 @@
 mod access;
 mod diagnosis;
 mod maintenance;
+mod policy;
 mod reports;
 mod settings;
 
@@ -20,21 +21,21 @@ pub(super) fn routes() -> Vec<Route> {
         reports::usage::routes(),
         diagnosis::cluster::routes(),
         diagnosis::explain::routes(),
-        reports::image_details_and_purge::routes(),
+        reports::image::routes(),
         reports::images::routes(),
-        maintenance::scrub_and_gc::routes(),
-        diagnosis::last_pull_and_deletion::routes(),
-        reports::who_pulled::routes(),
-        maintenance::recall_and_release::routes(),
-        maintenance::checks::routes(),
+        maintenance::storage::routes(),
+        diagnosis::recent_activity::routes(),
+        reports::pullers::routes(),
+        policy::verdicts::routes(),
+        policy::checks::routes(),
         settings::webhooks::routes(),
         settings::registries::routes(),
-        settings::rules::routes(),
+        policy::rules::routes(),
         reports::storage::routes(),
-        reports::traffic_savings_and_refusals::routes(),
+        reports::traffic::routes(),
         settings::upstreams::routes(),
         maintenance::warm_up::routes(),
-        diagnosis::why_cause_and_visibility::routes(),
+        diagnosis::why::routes(),
     ]
     .concat()
 }

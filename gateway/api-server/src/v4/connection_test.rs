@@ -16,14 +16,14 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::metadata::query::EntryQuery;
 use roadstead_proto::time::{Timestamp, millis};
-use roadstead_upstream::authentication::refused_password_backoff::UNSAVED_UPSTREAM;
+use roadstead_upstream::authentication::credential_guard::UNSAVED_UPSTREAM;
 use roadstead_upstream::error::{UpstreamFault, is_unresolvable_or_forbidden};
 use roadstead_upstream::requests::connection_test::{self, FailedHost, TestFailure};
 use roadstead_upstream::transport::private_addresses::{NetworkReach, on_behalf_of};
 use tracing::info;
 use url::Host;
 
-use super::keep_or_drop_credentials::{CredentialChange, has_moved};
+use super::credentials::{CredentialChange, has_moved};
 use super::upstreams::{credentials, permitted};
 use crate::audited_changes::tried;
 use crate::call::SettingsCall;

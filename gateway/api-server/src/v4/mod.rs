@@ -3,7 +3,7 @@
 mod cache_entries;
 mod cleanup_policies;
 mod connection_test;
-mod keep_or_drop_credentials;
+mod credentials;
 mod links;
 pub(crate) mod own_secrets;
 pub(crate) mod registries;

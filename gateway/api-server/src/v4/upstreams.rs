@@ -12,7 +12,7 @@ use roadstead_upstream::transport::private_addresses::on_behalf_of;
 use tracing::{info, warn};
 use url::Host;
 
-use super::keep_or_drop_credentials::{CredentialChange, CredentialParams, has_moved};
+use super::credentials::{CredentialChange, CredentialParams, has_moved};
 use crate::audited_changes::rule_changes;
 use crate::call::{Call, ChangeOptions, SettingsCall};
 use crate::error::ApiError;

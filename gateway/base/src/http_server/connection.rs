@@ -25,8 +25,8 @@ use tracing::debug;
 
 use super::request::{Authorized, IncomingRequest, RequestHandler};
 use super::request_id::{REQUEST_ID, request_id};
-use super::tls_and_proxy_protocol::{Established, ListenerTransport, tcp_of};
-use super::unread_answers::{AnswerBudgets, HasOwnBudget, UnreadFrame};
+use super::transport::{Established, ListenerTransport, tcp_of};
+use super::unread_responses::{AnswerBudgets, HasOwnBudget, UnreadFrame};
 use crate::headers::client_address::OverTls;
 use crate::limits::concurrency::RequestSlots;
 use crate::metrics::{Running, RunningGuard};

@@ -3,12 +3,12 @@
 //! The time after which a connection is idle is `CONNECTION_IDLE` in `roadstead_proto::limits`.
 
 mod connection;
-mod idle_and_stalled_connections;
+mod open_connections;
 mod request;
 pub mod request_body;
 pub(super) mod request_id;
-mod tls_and_proxy_protocol;
-mod unread_answers;
+mod transport;
+mod unread_responses;
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use connection::{ClientConnection, CloseMode};
 use futures::future::BoxFuture;
-use idle_and_stalled_connections::OpenConnections;
+use open_connections::OpenConnections;
 use roadstead_proto::limits;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
@@ -29,9 +29,9 @@ use tracing::warn;
 use crate::metrics::Running;
 use crate::telemetry::log_limit::LogLimit;
 pub use request::{Authentication, Authorized, IncomingRequest, RequestHandler};
-pub use tls_and_proxy_protocol::{ListenerTransport, ServerCertificate};
-use unread_answers::AnswerBudgets;
-pub use unread_answers::HasOwnBudget;
+pub use transport::{ListenerTransport, ServerCertificate};
+use unread_responses::AnswerBudgets;
+pub use unread_responses::HasOwnBudget;
 
 /// The source of connections: TCP in production, a simulated network in tests.
 #[async_trait]

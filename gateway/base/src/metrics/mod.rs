@@ -3,8 +3,8 @@
 //! The Prometheus exporter adds `_total` to the names of counters. Names are stable, and a test compares them with
 //! `docs/reference/metrics.md`.
 
-pub mod by_object;
 mod instruments;
+pub mod object_series;
 
 pub use instruments::{Counter, CounterBy, Gauge, Running, RunningGuard};
 pub use opentelemetry::KeyValue;

@@ -2,8 +2,8 @@
 
 pub mod expiry_warnings;
 pub mod log_limit;
+pub mod otlp;
 pub mod steps;
-pub mod trace_sampling_and_export;
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal as _};

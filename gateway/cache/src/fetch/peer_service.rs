@@ -16,8 +16,8 @@ use tokio_util::task::TaskTracker;
 use tonic::{Request, Response, Status};
 use tracing::debug;
 
+use super::downloads::RunningDownloads;
 use super::in_flight::{Download, DownloadState, FollowerGuard, ReadLimit, StorageResult};
-use super::join_or_start::RunningDownloads;
 use super::peer::client::FOLLOW_METHOD;
 use super::peer::wire;
 use crate::cluster::session::Session;

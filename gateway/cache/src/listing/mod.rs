@@ -4,8 +4,8 @@
 //! How many tags and pages an upstream may return is limited in `roadstead_upstream::requests::list_requests`.
 //! `roadstead_gateway::pull::tag_list` divides the list into pages for clients.
 
-mod hide_refused_tags;
 mod referrers;
+mod tag_filter;
 mod tags;
 
 use std::sync::Arc;

@@ -24,7 +24,7 @@ use roadstead_upstream::requests::list_requests;
 
 use super::Lister;
 use crate::fetch::error::{FetchError, upstream_fault};
-use crate::fetch::when_to_try_next_upstream::{NamedBy, ask_in_order, unless_fetched_before};
+use crate::fetch::fallthrough::{NamedBy, ask_in_order, unless_fetched_before};
 
 /// Bytes of memory for all lists.
 const LISTING_MEMORY: u64 = 16 * 1024 * 1024;

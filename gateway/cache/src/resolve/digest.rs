@@ -21,9 +21,9 @@ use tracing::warn;
 
 use super::result::{LookupKey, ResolveResult, Resolved, joined_result};
 use crate::fetch::error::FetchError;
+use crate::fetch::fallthrough::{NamedBy, ask_in_order};
 use crate::fetch::manifests::Manifests;
 use crate::fetch::record::Supersedes;
-use crate::fetch::when_to_try_next_upstream::{NamedBy, ask_in_order};
 use crate::metadata_cache::{AccessibleContent, DigestLookup, MetadataCache, RequestKey};
 
 pub(crate) struct DigestResolver {

@@ -2,26 +2,26 @@
 //!
 //! Tags are cached by upstream, not by registry, because the same name may refer to different images at each upstream.
 //! Every pull selects the cached copy by the upstreams that it is authorised to use, so changing their order or rules
-//! loses no copy. [`crate::apply_pins_and_cooldowns`] then applies the rules that pin tags or withhold
+//! loses no copy. [`crate::admission`] then applies the rules that pin tags or withhold
 //! new images.
 
+mod candidates;
 mod digest;
-mod fall_back_to_cached_copy;
-mod fresh_stale_or_expired;
-mod head_or_get_tag;
-mod recheck_earlier_upstreams;
+mod freshness;
+mod higher_upstreams;
 mod refresh_ahead;
 mod result;
+mod stale_if_error;
+mod stale_wait;
 mod tag;
-mod try_candidates_in_order;
+mod tag_request;
 mod upstream_lookup;
-mod wait_with_stale_copy;
 
 use std::sync::Arc;
 
 use digest::DigestResolver;
-use fresh_stale_or_expired::CachedCopies;
-use recheck_earlier_upstreams::HigherUpstreams;
+use freshness::CachedCopies;
+use higher_upstreams::HigherUpstreams;
 use refresh_ahead::RefreshAhead;
 use roadstead_access::authorization::Permit;
 use roadstead_base::config::Timeouts;
@@ -37,13 +37,13 @@ use roadstead_proto::metadata::query::Consistency;
 use roadstead_upstream::request_kind::Purpose;
 use tokio_util::task::TaskTracker;
 
-use self::wait_with_stale_copy::StaleWait;
+use self::stale_wait::StaleWait;
 use crate::fetch::manifests::{Manifest, Manifests};
 use crate::metrics::CacheMetrics;
+pub use candidates::{CandidateLoop, Recheck};
 pub use result::{ResolveResult, Resolved, ServeError};
 pub use tag::PullForecast;
 use tag::TagResolver;
-pub use try_candidates_in_order::{CandidateLoop, Recheck};
 use upstream_lookup::UpstreamLookups;
 
 /// Maximum number of tags for which the gateway remembers that it has started a background refresh. An entry is needed

@@ -24,7 +24,7 @@ use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::time::Timestamp;
 use roadstead_upstream::UpstreamClient;
-use roadstead_upstream::health::by_source::Circuit;
+use roadstead_upstream::health::source::Circuit;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
 

@@ -18,12 +18,12 @@ use roadstead_proto::time::Timestamp;
 use roadstead_proto::trace;
 use tokio_util::task::TaskTracker;
 
-use super::fresh_stale_or_expired::{CachedCopies, CachedCopy, FreshEntry, TagState, absence, shown_age};
-use super::recheck_earlier_upstreams::HigherUpstreams;
+use super::freshness::{CachedCopies, CachedCopy, FreshEntry, TagState, absence, shown_age};
+use super::higher_upstreams::HigherUpstreams;
 use super::refresh_ahead::RefreshAhead;
 use super::result::{LookupKey, ResolveResult, Resolved};
+use super::stale_wait::StaleWait;
 use super::upstream_lookup::UpstreamLookups;
-use super::wait_with_stale_copy::StaleWait;
 use crate::fetch::error::FetchError;
 use crate::fetch::manifests::Manifest;
 use crate::metrics::CacheMetrics;

@@ -1,4 +1,4 @@
-//! Looks up a tag at the upstreams of a registry. `fall_back_to_cached_copy` decides when its cached copy is the answer instead.
+//! Looks up a tag at the upstreams of a registry. `stale_if_error` decides when its cached copy is the answer instead.
 //!
 //! A request that has a stale copy waits only briefly, so the lookup runs in a task with its own, longer deadline.
 //! Under the deadline of the request, the answer of an upstream that needs three seconds would never be recorded.
@@ -16,12 +16,12 @@ use roadstead_proto::time::Timestamp;
 use roadstead_upstream::error::UpstreamAnswer;
 use roadstead_upstream::protocol::deadline::Deadline;
 
-use super::fall_back_to_cached_copy::{is_outage, serve_stale, with_own_copy};
-use super::fresh_stale_or_expired::{CachedCopies, TagState};
-use super::head_or_get_tag::TagRequest;
+use super::freshness::{CachedCopies, TagState};
 use super::result::{LookupKey, ResolveResult, joined_result};
+use super::stale_if_error::{is_outage, serve_stale, with_own_copy};
+use super::tag_request::TagRequest;
 use crate::fetch::error::FetchError;
-use crate::fetch::when_to_try_next_upstream::{NamedBy, ask_in_order, may_be_skipped};
+use crate::fetch::fallthrough::{NamedBy, ask_in_order, may_be_skipped};
 
 /// Looks up tags at the upstreams. A gateway runs one lookup per tag at a time.
 pub(super) struct UpstreamLookups {

@@ -25,9 +25,9 @@ use tokio::time::Instant;
 
 use crate::metadata_cache::MetadataCache;
 
-mod when_store_is_full;
+mod reservation;
 
-pub use when_store_is_full::{StoreAs, StoreReservation};
+pub use reservation::{StoreAs, StoreReservation};
 
 /// Maximum number of objects in a keep-alive message. The gateway uses that message to list the objects that await
 /// deletion but are still being read, so that they are kept. If there are more, it lists those whose deletion was

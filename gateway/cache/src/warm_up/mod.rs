@@ -4,7 +4,7 @@
 //! running, so that clients come first.
 
 mod error;
-mod match_index_entries;
+mod platform;
 mod rate_limit;
 
 use std::collections::{BTreeMap, HashSet};
@@ -28,16 +28,16 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_records::statistics::UsageLog;
 use roadstead_upstream::UpstreamClient;
-use roadstead_upstream::health::by_source::Circuit;
+use roadstead_upstream::health::source::Circuit;
 use tracing::warn;
 
 pub use self::error::WarmUpError;
 use self::rate_limit::within_rate_limit;
-use crate::apply_pins_and_cooldowns::{PinsAndCooldowns, Served};
+use crate::admission::{PinsAndCooldowns, Served};
 use crate::fetch::blobs::Blobs;
 use crate::fetch::error::{FetchError, upstream_fault};
+use crate::fetch::fallthrough::may_be_skipped;
 use crate::fetch::manifests::Manifest;
-use crate::fetch::when_to_try_next_upstream::may_be_skipped;
 use crate::metadata_cache::MetadataCache;
 use crate::resolve::{Recheck, Resolved, Resolver, ServeError};
 use crate::stored_objects::{StoreAs, StoredObjects};
@@ -279,9 +279,7 @@ impl WarmUp {
                 let entries = manifest::index_entries(bytes);
                 if !entries.is_empty() {
                     pending.extend(
-                        match_index_entries::select(platform, &entries)
-                            .into_iter()
-                            .filter(|entry| visited.insert(*entry)),
+                        platform::select(platform, &entries).into_iter().filter(|entry| visited.insert(*entry)),
                     );
                 } else if manifest::children(bytes).is_empty() {
                     return Err(WarmUpError::UnknownManifest(digest));

@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 use tonic::transport::Channel;
 
+use super::failure::{CallFailure, SideEffects};
+use super::hedging::call_member;
 use super::members::Members;
-use super::nearest_node_and_hedging::call_member;
-use super::when_to_try_another_node::{CallFailure, SideEffects};
 
 /// Calls the leader. `send` calls one member, with a timeout.
 pub(super) async fn call<A, F>(

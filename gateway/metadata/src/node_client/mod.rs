@@ -14,18 +14,19 @@
 //! - **No call outlives its deadline.** A node that hangs delays only a few calls, because the client remembers it.
 
 mod backup_stream;
+mod failure;
+mod hedging;
 mod leader;
 mod members;
-mod nearest_node_and_hedging;
 mod probe;
 mod watch;
-mod when_to_try_another_node;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use failure::SideEffects;
 use members::Members;
 pub use probe::{NodeProbe, NodeProbes};
 use roadstead_proto::cache::lease::{AcquireRequest, Acquired, Completion, LeaseKey, SessionId};
@@ -48,7 +49,6 @@ use roadstead_rpc::spans::{client_span, traced_request};
 use tokio::time::Instant;
 use tonic::Request;
 use tonic::transport::Channel;
-use when_to_try_another_node::SideEffects;
 
 /// How long a member may take to send the whole configuration, which may be large and the connection slow. No pull
 /// waits for it.
@@ -152,16 +152,10 @@ impl MetaStore for GrpcMeta {
             Consistency::Local => {
                 let deadline = Instant::now() + limits::META_LOCAL_TIMEOUT;
                 let min_timeout = if must_be_current { META_CONFIGURATION_ATTEMPT } else { Duration::ZERO };
-                match nearest_node_and_hedging::call(
-                    &self.members,
-                    deadline,
-                    min_timeout,
-                    send(self.highest_revision.revision()),
-                )
-                .await
+                match hedging::call(&self.members, deadline, min_timeout, send(self.highest_revision.revision())).await
                 {
                     Err(error) if error.all_are_behind && !must_be_current => {
-                        nearest_node_and_hedging::call(&self.members, deadline, min_timeout, send(Revision(0))).await?
+                        hedging::call(&self.members, deadline, min_timeout, send(Revision(0))).await?
                     }
                     answer => answer?,
                 }
@@ -233,7 +227,7 @@ impl Leases for GrpcMeta {
             let request = bounded(message, remaining + limits::META_LOCAL_TIMEOUT, None);
             async move { leases_client(channel).await_release(request).await }
         };
-        let answer = nearest_node_and_hedging::wait(&self.members, until + limits::META_LOCAL_TIMEOUT, send).await?;
+        let answer = hedging::wait(&self.members, until + limits::META_LOCAL_TIMEOUT, send).await?;
         Ok(answer.into_inner().released)
     }
 }

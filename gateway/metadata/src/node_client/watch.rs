@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 use tonic::{Request, Streaming};
 
 use super::members::Members;
-use super::{HighestRevision, meta_client, nearest_node_and_hedging, undecodable};
+use super::{HighestRevision, hedging, meta_client, undecodable};
 
 /// Number of metadata change events that are buffered for a slow consumer. Further events wait at the node, which ends
 /// the stream if the consumer falls too far behind.
@@ -32,7 +32,7 @@ pub(super) async fn open(
     // The call has no timeout, since it lasts as long as the watch.
     let send =
         |channel, _| async move { meta_client(channel).watch(Request::new(pb::WatchRequest { after: after.0 })).await };
-    let events = nearest_node_and_hedging::call(members, deadline, Duration::ZERO, send).await?.into_inner();
+    let events = hedging::call(members, deadline, Duration::ZERO, send).await?.into_inner();
     let (sender, receiver) = mpsc::channel(WATCH_QUEUE);
     tokio::spawn(relay(events, sender, Arc::clone(highest_revision)));
     Ok(Watch::relay(receiver))

@@ -39,12 +39,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::audited_requests::is_audited;
 use super::body::AuditedBody;
-use super::delete_oldest_days::AUDIT_KEPT_DAYS;
 use super::queue::{AUDIT_QUEUE, AuditLog};
 use super::read::{
     AUDIT_QUERIES_PER_GROUP_MAX, AUDIT_READ_FILES_MAX, AuditFilter, AuditPage, AuditReader, AuditSearch,
 };
 use super::record::{AuditedPull, ChangeRecord, PullOutcome, PullRecord, ResolvedNames};
+use super::retention::AUDIT_KEPT_DAYS;
 use super::segment::SegmentFormat;
 use super::{AuditRetention, AuditSpace, AuditStorage, AuditTasks, RequestObserver, StoredDays, open, spool};
 use crate::metrics::RecordMetrics;

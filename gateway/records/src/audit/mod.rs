@@ -13,21 +13,21 @@
 
 pub mod audited_requests;
 pub mod body;
-mod delete_oldest_days;
 mod files;
 pub mod queue;
 pub mod read;
 pub mod record;
 pub mod refused_sign_ins;
 mod repeated_events;
+mod retention;
 pub mod segment;
 mod space_limit;
 mod spool;
 mod tail;
-mod upload_or_drop;
+mod uploader;
 mod writer;
 
-pub use delete_oldest_days::{AuditRetention, StoredDays};
+pub use retention::{AuditRetention, StoredDays};
 pub use space_limit::{AUDIT_MAX_BYTES, AuditSpace};
 pub use writer::{AuditStorage, AuditTasks, RequestObserver, open};
 

@@ -24,7 +24,7 @@ use super::repeated_events::EventMerger;
 use super::segment::SegmentFormat;
 use super::space_limit::AuditSpace;
 use super::spool::{AuditSpool, SpoolLine};
-use super::upload_or_drop::Uploader;
+use super::uploader::Uploader;
 use crate::metrics::RecordMetrics;
 
 /// How long the writer pauses after a write, so that a busy gateway writes audit records in batches. With this pause,

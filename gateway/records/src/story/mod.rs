@@ -10,8 +10,8 @@
 //! story a second later, even if the gateway that wrote it has stopped. Stories have a fixed space, and each gateway a
 //! fixed rate of writes, so that failing clients cannot overload the nodes.
 
-mod slow_or_failed_requests;
+mod recorder;
 mod store;
 
-pub use slow_or_failed_requests::{RunningStory, StoryRequest, trace_parent};
+pub use recorder::{RunningStory, StoryRequest, trace_parent};
 pub use store::StoryLog;

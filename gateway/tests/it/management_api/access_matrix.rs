@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use roadstead_api::endpoints_and_roles::Operation;
+use roadstead_api::endpoints::Operation;
 use roadstead_api_server::endpoints;
 use roadstead_proto::configuration::cleanup_policy::CleanupSettings;
 use roadstead_proto::configuration::registry::{GroupId, GroupRef, LinkId, RegistryId, UpstreamId};

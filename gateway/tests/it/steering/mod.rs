@@ -6,11 +6,11 @@ mod denials;
 mod full_names;
 mod notices;
 mod pins;
+mod pullers;
 mod recalls;
 mod replacements;
-mod teams_and_dates;
+mod rule_scopes;
 mod trials;
-mod who_pulled;
 mod withdrawals;
 
 use std::time::Duration;

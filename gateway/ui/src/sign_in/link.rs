@@ -15,7 +15,7 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Method, StatusCode};
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
-use roadstead_api::endpoints_and_roles::ui::{SIGN_IN_LINK, SIGN_IN_LINK_LIFETIME};
+use roadstead_api::endpoints::ui::{SIGN_IN_LINK, SIGN_IN_LINK_LIFETIME};
 use roadstead_api::{Caller, v1};
 use roadstead_base::secrets::encryption::Purpose;
 use roadstead_proto::configuration::secret::Secret;

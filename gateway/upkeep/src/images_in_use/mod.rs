@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use roadstead_cache::admission::checks;
 use roadstead_cache::cluster::session::Session;
-use roadstead_cache::request_checks;
 use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::cache::entry::TagEntry;
@@ -149,7 +149,7 @@ impl ImagesInUse {
             }
         }
         for some in Vec::from_iter(wanted.into_values()).chunks(QUEUED_AT_ONCE) {
-            if request_checks::queue(&*self.meta, some.to_vec()).await.is_err() {
+            if checks::queue(&*self.meta, some.to_vec()).await.is_err() {
                 break;
             }
         }

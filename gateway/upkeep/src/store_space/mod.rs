@@ -6,13 +6,13 @@
 //! if two gateways briefly act as keeper, and another gateway can take over at any point.
 //!
 //! `roadstead_state::stored::objects` decides when an object is retired.
-//! `roadstead_state::eviction_and_protection` chooses what to evict. [`roadstead_cache::stored_objects`] counts
+//! `roadstead_state::eviction` chooses what to evict. [`roadstead_cache::stored_objects`] counts
 //! reads.
 
-mod audit_log_size_limit;
+mod audit_quota;
 mod bucket_owner;
 mod eviction_thresholds;
-mod scrub_and_gc;
+mod scrubber;
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -47,7 +47,7 @@ use roadstead_cache::stored_objects::StoredObjects;
 use crate::metrics::UpkeepMetrics;
 pub use bucket_owner::{BucketOwner, OwnerError};
 pub use eviction_thresholds::Marks;
-pub use scrub_and_gc::{ListedObjects, ScrubError, Scrubber, VerifiedObjects};
+pub use scrubber::{ListedObjects, ScrubError, Scrubber, VerifiedObjects};
 
 /// The background verification of stored objects runs for this long, and then pauses for as long. After each pause, the
 /// store is also searched for unreferenced objects if that is due.

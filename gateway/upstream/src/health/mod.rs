@@ -1,7 +1,7 @@
 //! Whether an upstream may be asked now: its faults, and how much of its rate limit is left.
 
-pub mod by_source;
 pub(crate) mod circuit_breaker;
 pub mod cluster_failures;
 mod last_failure;
 pub(crate) mod rate_budget;
+pub mod source;

@@ -7,13 +7,13 @@
 //!
 //! The range requests themselves are run by `roadstead_storage::read_ahead`.
 
-mod connections_per_host;
+mod host;
 mod plateau;
 mod probe;
+mod split;
 #[cfg(test)]
 mod tests;
-mod when_to_split;
 
-pub use connections_per_host::{Host, SpeedUp};
+pub use host::{Host, SpeedUp};
 pub use roadstead_storage::read_ahead::{ByteStream, RangeSource};
-pub use when_to_split::ParallelRanges;
+pub use split::ParallelRanges;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::connections_per_host::{Host, Mark, Speeds};
+use super::host::{Host, Mark, Speeds};
 use roadstead_storage::read_ahead::speed;
 
 const SHORTEST_ROUND: Duration = Duration::from_millis(50);

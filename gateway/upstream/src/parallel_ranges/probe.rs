@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::connections_per_host::{Host, Mark, REMEMBERED_FOR, Speeds};
+use super::host::{Host, Mark, REMEMBERED_FOR, Speeds};
 use super::plateau::Plateau;
 use roadstead_storage::read_ahead::{RangeSource, speed};
 

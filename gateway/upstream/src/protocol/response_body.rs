@@ -16,7 +16,7 @@ use roadstead_proto::clock::Clock;
 use super::deadline::Deadline;
 use super::headers::{content_length, header};
 use crate::error::{Result, UpstreamAnswer, UpstreamFault, transport_fault};
-use crate::health::by_source::RequestGuard;
+use crate::health::source::RequestGuard;
 
 type Body = BoxStream<'static, Result<Bytes, ExchangeError>>;
 

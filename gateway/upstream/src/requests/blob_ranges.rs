@@ -18,10 +18,10 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::RepositoryName;
 
 use super::blob_requests::parse_content_range;
-use super::send_and_follow_redirects::{FinalHop, UpstreamRequest};
+use super::send::{FinalHop, UpstreamRequest};
 use crate::client::{Hop, RANGES_PAUSE, UpstreamClient};
 use crate::error::UpstreamAnswer;
-use crate::health::by_source::Circuit;
+use crate::health::source::Circuit;
 use crate::protocol::deadline::Deadline;
 use crate::protocol::headers::header;
 use crate::request_kind::RequestKind;

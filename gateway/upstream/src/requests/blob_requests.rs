@@ -17,7 +17,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::media_type::MediaType;
 use roadstead_proto::image::name::RepositoryName;
 
-use super::send_and_follow_redirects::{FinalHop, UpstreamRequest};
+use super::send::{FinalHop, UpstreamRequest};
 use crate::client::UpstreamClient;
 use crate::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use crate::parallel_ranges::ByteStream;

@@ -23,14 +23,14 @@ use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::time::Timestamp;
 use tokio::time::Instant;
 
-use crate::authentication::refused_password_backoff::{UNSAVED_UPSTREAM, UpstreamAccount};
+use crate::authentication::credential_guard::{UNSAVED_UPSTREAM, UpstreamAccount};
 use crate::client::{Hop, UpstreamClient};
 use crate::error::{UpstreamAnswer, UpstreamFault};
-use crate::health::by_source::Circuit;
+use crate::health::source::Circuit;
 use crate::protocol::deadline::Deadline;
-use crate::protocol::host_in_errors::host_of;
+use crate::protocol::error_context::host_of;
 use crate::request_kind::{Purpose, RequestKind};
-use crate::requests::send_and_follow_redirects::UpstreamRequest;
+use crate::requests::send::UpstreamRequest;
 use crate::requests::sign_in::ping;
 
 /// Time limit of a connection test. It is short because a user waits for the result, and proxies in front of the

@@ -19,14 +19,14 @@ use serde::de::IgnoredAny;
 
 use super::manifest_requests::{self, FetchedManifest};
 use super::referrers_index;
-use super::send_and_follow_redirects::UpstreamRequest;
+use super::send::UpstreamRequest;
 use crate::client::UpstreamClient;
 use crate::error::{Result, UpstreamAnswer, UpstreamFault, UpstreamMiss};
-use crate::protocol::classify_response::web_page;
 use crate::protocol::deadline::Deadline;
 use crate::protocol::headers::header;
 use crate::protocol::link_header;
 use crate::protocol::response_body::read_body;
+use crate::protocol::status::web_page;
 use crate::request_kind::{Purpose, RequestKind};
 
 /// Tags requested per page. Docker Hub and Quay return at most 100, others any number.

@@ -11,13 +11,13 @@ use roadstead_proto::image::media_type::{MANIFEST_ACCEPT, MediaType};
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::limits;
 
-use super::send_and_follow_redirects::UpstreamRequest;
+use super::send::UpstreamRequest;
 use crate::client::UpstreamClient;
 use crate::error::{Result, UpstreamAnswer, UpstreamDenial, UpstreamFault, UpstreamMiss};
-use crate::protocol::classify_response::is_head_inconclusive;
 use crate::protocol::deadline::Deadline;
 use crate::protocol::headers::header;
 use crate::protocol::response_body::read_body;
+use crate::protocol::status::is_head_inconclusive;
 use crate::request_kind::{Purpose, RequestKind};
 
 /// Longest upstream `ETag` that is recorded.

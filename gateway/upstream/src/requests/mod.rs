@@ -6,5 +6,5 @@ pub mod connection_test;
 pub mod list_requests;
 pub mod manifest_requests;
 pub mod referrers_index;
-mod send_and_follow_redirects;
+mod send;
 pub(crate) mod sign_in;

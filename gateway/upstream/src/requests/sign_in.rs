@@ -11,14 +11,14 @@ use roadstead_proto::configuration::upstream::SourceId;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::limits;
 
-use crate::authentication::bearer_token_and_realm_trust::Authorization;
-use crate::authentication::refused_password_backoff::UpstreamAccount;
+use crate::authentication::credential_guard::UpstreamAccount;
+use crate::authentication::token::Authorization;
 use crate::client::{ChallengeKey, Hop, UpstreamClient};
 use crate::error::{Result, UpstreamAnswer, UpstreamFault, UpstreamMiss};
-use crate::protocol::classify_response::{StatusResponse, is_refusal};
+use crate::protocol::challenge::{Challenge, SentChallenge};
 use crate::protocol::deadline::Deadline;
-use crate::protocol::parse_challenge::{Challenge, SentChallenge};
 use crate::protocol::redirect_url::{RedirectChain, is_redirect};
+use crate::protocol::status::{StatusResponse, is_refusal};
 
 /// How long the challenge of a repository is remembered, unless answering it fails. This is longer than a cached tag
 /// normally stays fresh, so that revalidating the tag needs no extra round trip for a 401.

@@ -14,7 +14,7 @@ use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::upstream::UpstreamUrl;
 use roadstead_proto::trace::{Span, SpanKind, TRACEPARENT, TraceContext};
 
-use crate::protocol::classify_response::date;
+use crate::protocol::status::date;
 
 /// Wraps an HTTP transport. It adds a `CDN-Loop` header and a tracing span to each request, and uses the `Date` of
 /// upstream responses to check this gateway's clock.

@@ -13,10 +13,10 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::row::{Children, Indexed, LastUse, Purge};
 
 use super::entry_index::{self, IndexPosition};
-use super::{last_used, tags_and_routes};
+use super::{last_used, tags};
 use crate::cache::references;
 use crate::configuration::verdicts;
-use crate::gateway_sessions_and_leases::end_lease;
+use crate::leases::end_lease;
 use crate::rows::{load, store};
 use crate::stored::objects;
 use crate::table::{self, Table};
@@ -65,7 +65,7 @@ pub(crate) fn complete(context: &mut Context<'_>, completion: &Completion) -> Re
         }
     };
     if let (Some(verdict), Reference::Tag(tag)) = (&completion.tag, &completion.entry.reference) {
-        tags_and_routes::record_tag(context, &upstream, &completion.entry, tag, verdict)?;
+        tags::record_tag(context, &upstream, &completion.entry, tag, verdict)?;
     }
     Ok(Outcome::Completed(CompletionResult::Live(location)))
 }

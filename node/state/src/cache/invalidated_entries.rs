@@ -11,7 +11,7 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::Outcome;
 
 use super::entry_index::{self, IndexPosition};
-use super::remove_entries;
+use super::removal;
 use crate::rows::{InvalidKey, load};
 use crate::table::{self, Table};
 use crate::{ApplyError, Context, read};
@@ -61,7 +61,7 @@ fn drop_group(
             }
         };
         if is_removed {
-            examined += remove_entries::remove(context, &entry, &[])?;
+            examined += removal::remove(context, &entry, &[])?;
         }
         entry_index::remove(context, &entry, IndexPosition { epoch, created_at })?;
     }

@@ -1,14 +1,14 @@
 //! Applies the commands that change the configuration. These modules enforce unique names, detect conflicting changes,
 //! and delete dependent objects.
 
-pub(crate) mod cleanup_settings_and_schedule;
+pub(crate) mod cleanup_policies;
 pub(crate) mod first_start;
 pub(crate) mod groups;
 pub(crate) mod identity_providers;
 pub(crate) mod links;
 pub(crate) mod prefixes;
 pub(crate) mod registries;
-pub(crate) mod rules_and_pins;
+pub(crate) mod rules;
 pub(crate) mod signing_keys;
 pub mod size_limit;
 pub(crate) mod tokens;

@@ -7,7 +7,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::text::DisplayName;
 
-use super::{groups, links, prefixes, rules_and_pins, size_limit, upstreams};
+use super::{groups, links, prefixes, rules, size_limit, upstreams};
 use crate::{ApplyError, Context};
 
 pub(crate) fn create(context: &mut Context<'_>, create: &CreateRegistry) -> Result<Outcome, ApplyError> {
@@ -105,7 +105,7 @@ pub(crate) fn update(context: &mut Context<'_>, update: &UpdateRegistry) -> Resu
     }
     size_limit::check(context, Some(registry.group), Some(&before), &registry)?;
     context.store(&registry)?;
-    rules_and_pins::rename_registry(context, registry.group, &before.name, Some(&registry.name))?;
+    rules::rename_registry(context, registry.group, &before.name, Some(&registry.name))?;
     prefixes::claim(context, &group, &registry)?;
     context.configuration_changed();
     Ok(Outcome::Done)
@@ -121,7 +121,7 @@ pub(crate) fn delete(context: &mut Context<'_>, id: RegistryId) -> Result<Outcom
         context.delete::<Upstream>(upstream.0)?;
     }
     context.delete::<Registry>(id.0)?;
-    rules_and_pins::rename_registry(context, registry.group, &registry.name, None)?;
+    rules::rename_registry(context, registry.group, &registry.name, None)?;
     context.configuration_changed();
     Ok(Outcome::Done)
 }

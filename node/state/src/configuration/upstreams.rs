@@ -2,7 +2,7 @@
 //!
 //! Deleting an upstream does not remove its cache entries: removing ten million rows here would block all other commands. The
 //! rows are unreachable, because every read and write first loads the upstream's row, and ids are never reused.
-//! [`crate::cache::invalidated_entries`] and [`crate::sweep_expired_rows`] remove them in steps.
+//! [`crate::cache::invalidated_entries`] and [`crate::sweep`] remove them in steps.
 
 use roadstead_proto::configuration::registry::{GroupId, Link, LinkId, Registry, RegistryId, UpstreamId};
 use roadstead_proto::configuration::secret::SealedSecret;

@@ -2,12 +2,12 @@
 //!
 //! This file has the reads of the configuration, tags, tokens, sessions and leases.
 
-mod blob_reuse_across_upstreams;
 mod digest_tags;
 pub mod entries;
 pub(crate) mod objects;
 pub(crate) mod pullers;
 pub(crate) mod related_manifests;
+mod shared_content;
 mod single;
 pub mod statistics;
 
@@ -108,7 +108,7 @@ pub fn content(rows: &dyn Rows, query: &ContentQuery, revision: Revision) -> Res
         let access = content_access(rows, &upstream, &query.repository, &query.digest)?;
         let reusable_from = match access {
             Some(_) => Vec::new(),
-            None => blob_reuse_across_upstreams::reusable_from(rows, &upstream, &query.digest)?,
+            None => shared_content::reusable_from(rows, &upstream, &query.digest)?,
         };
         upstreams.push(UpstreamContent {
             upstream: *id,

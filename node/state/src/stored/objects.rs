@@ -5,7 +5,7 @@
 //! no repository may serve its digest any longer. A new object is retired at once if its download has become obsolete.
 //!
 //! Invariants: If a repository may serve a digest, `Table::References` has a row for the pair. Each live object has a
-//! row in [`Table::Objects`] and a place in the [eviction order](super::eviction_and_cleanup_order). [`Table::StoreUsage`] holds
+//! row in [`Table::Objects`] and a place in the [eviction order](super::eviction_order). [`Table::StoreUsage`] holds
 //! the totals of the live and the retired objects.
 //!
 //! A manifest precedes its layers in the eviction order, so that whole images are evicted. This does not hold for
@@ -23,7 +23,7 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::time::Timestamp;
 
-use super::eviction_and_cleanup_order;
+use super::eviction_order;
 use crate::rows::{load, store};
 use crate::table::{self, Table};
 use crate::{ApplyError, Context, read};
@@ -69,7 +69,7 @@ pub(crate) fn record(
     let FetchedContent { size, kind, .. } = *fetched;
     let stored = StoredObject { size, kind, last_used: now, protected_position: None, group, is_unread };
     store(context.rows, Table::Objects, &key, &stored)?;
-    eviction_and_cleanup_order::replace(context, region, &object.digest, None, Some(&stored))?;
+    eviction_order::replace(context, region, &object.digest, None, Some(&stored))?;
     change_usage(context, region, |usage| StoreUsage {
         live_objects: usage.live_objects + 1,
         live_bytes: usage.live_bytes.saturating_add(size),
@@ -120,7 +120,7 @@ pub(crate) fn retire_live(context: &mut Context<'_>, region: &RegionId, live: &B
     context.rows.delete(Table::Locations, &key)?;
     if let Some(object) = load::<StoredObject>(context.rows, Table::Objects, &key)? {
         context.rows.delete(Table::Objects, &key)?;
-        eviction_and_cleanup_order::replace(context, region, digest, Some(&object), None)?;
+        eviction_order::replace(context, region, digest, Some(&object), None)?;
         change_usage(context, region, |usage| StoreUsage {
             live_objects: usage.live_objects.saturating_sub(1),
             live_bytes: usage.live_bytes.saturating_sub(object.size),
@@ -231,7 +231,7 @@ pub(crate) fn forget_protected(
     region: &RegionId,
     limit: usize,
 ) -> Result<usize, ApplyError> {
-    let protected = eviction_and_cleanup_order::protected(context, region, limit)?;
+    let protected = eviction_order::protected(context, region, limit)?;
     for digest in &protected {
         if let Some(object) = stored(context, region, digest)? {
             replace(context, region, digest, object, StoredObject { protected_position: None, ..object })?;
@@ -261,7 +261,7 @@ fn replace(
     before: StoredObject,
     after: StoredObject,
 ) -> Result<(), ApplyError> {
-    eviction_and_cleanup_order::replace(context, region, digest, Some(&before), Some(&after))?;
+    eviction_order::replace(context, region, digest, Some(&before), Some(&after))?;
     Ok(store(context.rows, Table::Objects, &table::location_key(digest, region), &after)?)
 }
 

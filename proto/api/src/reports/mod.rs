@@ -2,7 +2,7 @@
 
 mod adoption;
 mod audit;
-mod audit_row_wording;
+mod audit_row;
 mod cache_entry;
 mod check;
 mod cluster;
@@ -17,7 +17,7 @@ mod usage;
 
 pub use adoption::*;
 pub use audit::*;
-pub use audit_row_wording::*;
+pub use audit_row::*;
 pub use cache_entry::*;
 pub use check::*;
 pub use cluster::*;

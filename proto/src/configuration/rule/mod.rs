@@ -24,21 +24,21 @@
 //! `deny` rule with a tag pattern does not apply, because an allowed tag may have the same content.
 //! A `replace` rule never applies to a request by digest.
 
+mod admission;
 mod definition;
 mod group_rules;
 mod matching_rules;
 mod patterns;
-mod pins_and_cooldowns;
 mod precedence;
 mod required_checks;
 mod text;
 mod upstream_policy;
 
 pub use super::check_name::CheckName;
+pub use admission::{Choice, DigestChoice, Held, Pin, Refused};
 pub use definition::{Effect, Rule, RuleFields, RulesError};
 pub use group_rules::{GroupRule, GroupRules, Notice, at_hub};
 pub use matching_rules::{ClientRules, ImageRules};
 pub use patterns::{ImagePattern, OwnedImages, OwnedImagesError, TagPattern};
-pub use pins_and_cooldowns::{Choice, DigestChoice, Held, Pin, Refused};
 pub use text::{RuleTextError, duration_text, time_text};
 pub use upstream_policy::{RuleVerdict, Rules, UpstreamPolicy};

@@ -2,11 +2,11 @@
 
 mod account_identity;
 mod password_source;
-mod same_account_and_rotation;
-mod settings_and_tag_lifetimes;
+mod rotation;
+mod settings;
 mod url;
 
 pub use self::account_identity::{CredentialId, Credentials, Rotation, SourceId};
 pub use self::password_source::{Auth, AuthMethod, NOT_RENEWED, ecr_region, is_public_or_cloud};
-pub use self::settings_and_tag_lifetimes::{ApprovedSettings, OnError, OnNotFound, Upstream, UpstreamSettings};
+pub use self::settings::{ApprovedSettings, OnError, OnNotFound, Upstream, UpstreamSettings};
 pub use self::url::{Base, Origin, UpstreamUrl, UpstreamUrlError};

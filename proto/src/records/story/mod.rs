@@ -1,11 +1,11 @@
 //! Stories: for each request that failed, was slow or met a fault, the recorded steps and the cause. `roadstead why`
 //! shows them.
 
-mod client_error_phrases;
-mod last_failure_in_ci_log;
-mod names_in_line;
+mod ci_log;
+mod mentions;
 pub mod search;
 pub mod search_terms;
+mod symptom;
 
 use std::net::IpAddr;
 use std::time::Duration;

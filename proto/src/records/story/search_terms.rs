@@ -4,10 +4,10 @@
 
 use std::fmt;
 
-use super::client_error_phrases::{SYMPTOMS, Symptom, has_any, symptoms_in};
-use super::last_failure_in_ci_log::{self, NO_ERROR};
-pub use super::names_in_line::is_request_id;
-use super::names_in_line::{failed_digests, images_in, marked, request_ids_in};
+use super::ci_log::{self, NO_ERROR};
+pub use super::mentions::is_request_id;
+use super::mentions::{failed_digests, images_in, marked, request_ids_in};
+use super::symptom::{SYMPTOMS, Symptom, has_any, symptoms_in};
 use super::{Cause, Story};
 use crate::configuration::registry::RegistryId;
 use crate::image::digest::Digest;
@@ -50,14 +50,14 @@ fn last<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
 impl SearchTerms {
     /// Extracts the terms from a client's output, a pull command, an image, a digest or a request id.
     pub fn of(text: &str) -> Self {
-        let text = last_failure_in_ci_log::without_colours(text);
+        let text = ci_log::without_colours(text);
         let text = text.trim();
         let word = Some(text).filter(|text| !text.contains(char::is_whitespace));
         let in_command = Some(without_command(text)).filter(|_| !text.contains('\n'));
         // A single line that begins with `(` is taken for search terms in their own `Display` form. Any other text may
         // be a CI log, and is first reduced to its last failed pull.
         let is_text_form = text.starts_with('(') && in_command.is_some();
-        let reduced = if is_text_form { None } else { last_failure_in_ci_log::reduced(text) };
+        let reduced = if is_text_form { None } else { ci_log::reduced(text) };
         let text = reduced.as_deref().unwrap_or(text);
         let request_ids = request_ids_in(text).chain(word.filter(|id| is_request_id(id.as_bytes())));
         let digests = text.lines().flat_map(failed_digests).chain(marked(text, "(digest ")).chain(word);

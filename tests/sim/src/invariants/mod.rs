@@ -2,14 +2,14 @@
 //!
 //! A new invariant is added to `ALL` here, with an error in `sabotage.rs` that makes it fail.
 
-mod acknowledged_configuration_survives;
-mod every_pull_ends;
-mod fencing_tokens_increase;
-mod no_older_token_completes;
-mod no_wrong_bytes;
-mod one_download_per_digest;
-mod revisions_are_monotonic;
-mod store_matches_metadata;
+mod deduplication;
+mod durability;
+mod fencing;
+mod integrity;
+mod liveness;
+mod revision_order;
+mod store_consistency;
+mod token_order;
 
 use crate::history::Event;
 
@@ -17,12 +17,12 @@ use crate::history::Event;
 pub(crate) type Invariant = (&'static str, fn(&[Event]) -> Vec<String>);
 
 pub(crate) const ALL: [Invariant; 8] = [
-    ("one download per source and digest while the leader lives", one_download_per_digest::check),
-    ("no wrong byte ever", no_wrong_bytes::check),
-    ("fencing tokens strictly increase", fencing_tokens_increase::check),
-    ("no older token ever completes", no_older_token_completes::check),
-    ("acknowledged configuration survives", acknowledged_configuration_survives::check),
-    ("revisions are monotonic per watcher", revisions_are_monotonic::check),
-    ("every pull succeeds once all faults are removed", every_pull_ends::check),
-    ("bucket and metadata name the same objects", store_matches_metadata::check),
+    ("one download per source and digest while the leader lives", deduplication::check),
+    ("no wrong byte ever", integrity::check),
+    ("fencing tokens strictly increase", token_order::check),
+    ("no older token ever completes", fencing::check),
+    ("acknowledged configuration survives", durability::check),
+    ("revisions are monotonic per watcher", revision_order::check),
+    ("every pull succeeds once all faults are removed", liveness::check),
+    ("bucket and metadata name the same objects", store_consistency::check),
 ];

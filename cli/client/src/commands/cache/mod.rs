@@ -1,6 +1,5 @@
 //! `roadstead cache`: lists, fills, verifies and deletes cached images.
 
-pub(crate) mod backup;
 mod cleanup;
 mod entries;
 mod maintenance;

@@ -25,9 +25,7 @@ use crate::error::Result;
 use crate::find::{Named as _, registry};
 use crate::names::{self, Names};
 use crate::output::{CommandOutput, cell, time};
-use crate::runtimes::{
-    Address, ConfigurationSnippet, HUB, Machine, MirrorPath, MirrorState, Runtime, containerd_hosts_toml,
-};
+use crate::runtimes::{Address, ConfigurationSnippet, HUB, Machine, MirrorPath, MirrorState, Runtime, containerd};
 use crate::upstream_failure;
 
 pub(crate) const LONG_ABOUT: &str = "\
@@ -294,7 +292,7 @@ fn upstream_checks(all: &[FullUpstream], registry: &FullRegistry, of_all: bool, 
 /// client passes that host in the `?ns=` query parameter. A request without a registry prefix in its path is served by
 /// the server's default registry (the `mirror_registry` setting).
 fn mirrors(registry: &FullRegistry, sends_host: bool, path: MirrorPath, host: &str) -> bool {
-    let has_host = host == containerd_hosts_toml::ANY || registry.mirrors.iter().any(|known| known == host);
+    let has_host = host == containerd::ANY || registry.mirrors.iter().any(|known| known == host);
     (path == MirrorPath::Prefix || registry.default_mirror) && (!sends_host || has_host)
 }
 

@@ -1,16 +1,16 @@
 //! `roadstead image`: the subcommands that list, explain, pre-download, recall and delete cached images.
 
 mod delete;
+mod discovery;
 mod explain;
 mod list;
-mod names_in_files;
 mod recall;
 mod warm;
 mod who;
 
 use roadstead_cli_common::api::Api;
 
-use self::names_in_files::without_pull_command;
+use self::discovery::without_pull_command;
 use crate::consent::Consent;
 use crate::error::Result;
 use crate::output::CommandOutput;

@@ -11,7 +11,7 @@ use roadstead_proto::limits;
 use roadstead_proto::text::Note;
 use roadstead_proto::text::{counted, short_id};
 
-use super::names_in_files::text_file;
+use super::discovery::text_file;
 use super::who;
 use crate::error::{InputError, Result};
 use crate::find;

@@ -11,7 +11,7 @@ use roadstead_cli_common::text_forms::DurationText;
 use roadstead_proto::text::counted;
 use serde_json::json;
 
-use super::names_in_files::ImageList;
+use super::discovery::ImageList;
 use crate::error::Result;
 use crate::find::ImageNames;
 use crate::output::{Column, CommandOutput, ProgressLine, cell, optional, rows, size, time};

@@ -1,6 +1,6 @@
 //! `roadstead ui`: prints a single-use link that signs in to the web interface.
 
-use roadstead_api::endpoints_and_roles::ui::{SIGN_IN_LINK, SIGN_IN_LINK_LIFETIME};
+use roadstead_api::endpoints::ui::{SIGN_IN_LINK, SIGN_IN_LINK_LIFETIME};
 use roadstead_api::v1;
 use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_cli_common::exit::progress;

@@ -28,7 +28,7 @@ use serde_json::Value;
 use tokio::sync::{Mutex, Semaphore};
 use url::{Url, form_urlencoded};
 
-use super::claim_rule_matching::{self, Claims};
+use super::claims::{self, Claims};
 use super::discovery::Discovery;
 use super::jwks_cache::PROVIDER_METADATA_TTL;
 use super::oidc_id_tokens::{IdTokenError, IdTokens};
@@ -161,7 +161,7 @@ impl CodeFlow {
         })?;
         let (sub, name) = person(&claims, &attempt.nonce, &self.client.id)?;
         let rules = snapshot.claim_rules.values().filter(|rule| rule.settings.provider == provider.id);
-        let Some(rule) = claim_rule_matching::most_specific(rules, &claims) else {
+        let Some(rule) = claims::most_specific(rules, &claims) else {
             return Err(SignInError::NoRule { name, claims: listed(&claims) });
         };
         let subject = Subject::Person(rule.id.0, format!("{sub} at {}", provider.settings.issuer));

@@ -1,6 +1,6 @@
 //! Identifies CI jobs and people by what another system confirms: an ID token of an OpenID Connect provider, or a job token of GitLab.
 
-mod claim_rule_matching;
+mod claims;
 pub mod code_flow;
 mod discovery;
 pub(crate) mod external_identity;

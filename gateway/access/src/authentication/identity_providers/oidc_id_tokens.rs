@@ -22,7 +22,7 @@ use roadstead_proto::time::Timestamp;
 use serde_json::Value;
 use tracing::info;
 
-use super::claim_rule_matching::{self, Claims};
+use super::claims::{self, Claims};
 use super::external_identity::ExternalIdentity;
 use super::jwks_cache::{KeyFreshness, KeySource, ProviderKeys};
 use super::key_algorithms::{KeyNotFound, KeySet};
@@ -133,8 +133,8 @@ impl IdTokens {
         let mut error = IdTokenError::from(IdTokenRefusal::Audience);
         // Several providers may have the same issuer: for different audiences, or because several clusters use the same
         // issuer with different keys.
-        for provider in providers
-            .filter(|provider| claim_rule_matching::has_audience(&unverified, provider.settings.audience.as_str()))
+        for provider in
+            providers.filter(|provider| claims::has_audience(&unverified, provider.settings.audience.as_str()))
         {
             match self.verify_with(token, provider, snapshot, now).await {
                 Ok(job) => return Ok(job),
@@ -156,9 +156,9 @@ impl IdTokens {
             return Err(IdTokenRefusal::WebClient.into());
         }
         let (claims, ends_at) = self.claims(token, provider, now).await?;
-        let name = claim_rule_matching::job_name(provider.settings.kind, &claims);
+        let name = claims::job_name(provider.settings.kind, &claims);
         let rules = snapshot.claim_rules.values().filter(|rule| rule.settings.provider == provider.id);
-        match claim_rule_matching::most_specific(rules, &claims) {
+        match claims::most_specific(rules, &claims) {
             Some(rule) => Ok(ExternalIdentity {
                 subject: Subject::ClaimRule(rule.id.0),
                 name: name.into(),
@@ -237,7 +237,7 @@ fn check(claims: &Claims, provider: &IdentityProvider, now: Timestamp) -> Result
     if !is_from(claims, provider) {
         return Err(IdTokenRefusal::Issuer);
     }
-    if !claim_rule_matching::has_audience(claims, provider.settings.audience.as_str()) {
+    if !claims::has_audience(claims, provider.settings.audience.as_str()) {
         return Err(IdTokenRefusal::Audience);
     }
     let expiry = time(claims, "exp").ok().flatten().map(|expiry| expiry.after(limits::CLOCK_LEEWAY));

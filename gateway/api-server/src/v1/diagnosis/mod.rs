@@ -2,6 +2,6 @@
 
 pub(crate) mod cluster;
 pub(crate) mod explain;
-pub(crate) mod last_pull_and_deletion;
+pub(crate) mod recent_activity;
 mod story_outline;
-pub(crate) mod why_cause_and_visibility;
+pub(crate) mod why;

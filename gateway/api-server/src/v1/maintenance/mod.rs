@@ -1,6 +1,4 @@
-//! The handlers that act on cached images: recalls, scrubs and warm-ups.
+//! The handlers that act on cached images: scrubs, garbage collection and warm-ups.
 
-pub(crate) mod checks;
-pub(crate) mod recall_and_release;
-pub(crate) mod scrub_and_gc;
+pub(crate) mod storage;
 pub(crate) mod warm_up;

@@ -16,7 +16,7 @@ use roadstead_proto::records::checks::CHECKS_KEPT;
 use roadstead_proto::records::statistics::{PullersQuery, Series, StatisticsQuery};
 use roadstead_proto::text::counted;
 
-use super::who_pulled::pullers;
+use super::pullers::pullers;
 use crate::adoption::report::AdoptionReport;
 use crate::adoption::rules;
 use crate::adoption::weeks::{self, WEEK_DAYS, WeekOfPulls};
@@ -25,9 +25,9 @@ use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::report_cache::{Count, CountSource};
 use crate::router::Route;
-use crate::rules::completion_and_doubts::RuleCheck;
+use crate::rules::completion::RuleCheck;
 use crate::rules::trial::RuleTrialReport;
-use crate::v1::settings::rules::check_registry;
+use crate::v1::policy::rules::check_registry;
 
 const WEEKS_DEFAULT: u32 = 4;
 const WEEKS_MAX: u32 = 53;

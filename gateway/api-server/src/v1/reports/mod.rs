@@ -3,10 +3,10 @@
 pub(crate) mod adoption;
 pub(crate) mod audit;
 mod filters;
-pub(crate) mod image_details_and_purge;
+pub(crate) mod image;
 pub(crate) mod images;
+pub(crate) mod pullers;
 mod savings;
 pub(crate) mod storage;
-pub(crate) mod traffic_savings_and_refusals;
+pub(crate) mod traffic;
 pub(crate) mod usage;
-pub(crate) mod who_pulled;

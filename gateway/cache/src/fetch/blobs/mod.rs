@@ -5,7 +5,7 @@
 //! confirmed that it has the blob.
 
 mod far_ranges;
-mod read_and_repair;
+mod reader;
 mod upstream_order;
 
 use std::sync::Arc;
@@ -16,16 +16,16 @@ use roadstead_proto::trace;
 use tracing::{debug, warn};
 
 pub use self::far_ranges::FarRanges;
-pub use self::read_and_repair::BlobReader;
+pub use self::reader::BlobReader;
 use self::upstream_order::BlobCandidates;
 use super::blob_bytes::BlobSource;
 use super::blob_target::BlobTarget;
 use super::content_access::{Admission, ContentAccessChecker};
+use super::downloads::{JoinedDownload, RunningDownloads, SharedBy};
 use super::error::FetchError;
 use super::in_flight::priority::DownloadPriority;
-use super::join_or_start::{JoinedDownload, RunningDownloads, SharedBy};
 use super::other_regions::Regions;
-use crate::fetch::when_to_try_next_upstream::{NamedBy, ask_in_order};
+use crate::fetch::fallthrough::{NamedBy, ask_in_order};
 use crate::metadata_cache::{AccessibleContent, DigestLookup, MetadataCache};
 use crate::stored_objects::StoredObjects;
 use roadstead_access::authorization::Permit;

@@ -14,23 +14,23 @@
 //! Only the lease decides which gateway downloads. While the metadata grants no leases, each gateway downloads for its
 //! own clients and records the result later.
 
-mod acquire_lease;
-mod copy_from_other_region;
-mod follow;
-mod hand_over;
-mod lead;
-mod read_from_store;
+mod follower;
+mod handover;
+mod leader;
+mod lease;
+mod region_copy;
 mod stalled_download;
 mod state;
+mod store_reader;
 
 use tokio_util::sync::CancellationToken;
 
-pub use self::acquire_lease::LeaseAcquirer;
-pub use self::follow::Follower;
-use self::hand_over::LeaderChanges;
-pub use self::lead::Leader;
-use self::read_from_store::read_from_store;
+pub use self::follower::Follower;
+use self::handover::LeaderChanges;
+pub use self::leader::Leader;
+pub use self::lease::LeaseAcquirer;
 pub(super) use self::state::{Coordination, State};
+use self::store_reader::read_from_store;
 use super::content_access::ContentAccessChecker;
 use super::download_limits::DownloadLimits;
 use super::in_flight::verifying_writer::VerifyingWriter;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use roadstead_upstream::UpstreamClient;
 
-use super::hand_over::LeaderChanges;
+use super::handover::LeaderChanges;
 use crate::fetch::in_flight::Download;
 
 /// A download counts as stalled after this many consecutive checks without progress. The checks are spread evenly over

@@ -19,8 +19,8 @@
 mod admitted_readers;
 pub(crate) mod priority;
 mod progress;
-pub(crate) mod read_and_resume;
 pub(crate) mod retry_budget;
+pub(crate) mod upstream_body;
 pub(crate) mod verifying_writer;
 
 use std::borrow::Borrow;
@@ -49,7 +49,7 @@ use self::progress::DownloadProgress;
 pub(super) use self::progress::{DownloadState, Followable, ReadLimit, StorageResult};
 use super::blob_target::BlobTarget;
 use super::error::FetchError;
-use super::hold_back_last_bytes::readable_unverified;
+use super::holdback::readable_unverified;
 use super::spool::{Spool, SpoolReader};
 use crate::metadata_cache::CacheGeneration;
 use roadstead_base::headers::cache_status::CacheStatus;

@@ -5,7 +5,7 @@ use roadstead_storage::part_sizes::{BUCKET_PART_BYTES, part_at};
 use roadstead_upstream::error::UpstreamMiss;
 
 use crate::fetch::error::FetchError;
-use crate::fetch::hold_back_last_bytes::HELD_BACK_BYTES;
+use crate::fetch::holdback::HELD_BACK_BYTES;
 use crate::metadata_cache::AccessibleContent;
 
 #[derive(Debug, Clone)]

@@ -15,7 +15,7 @@
 //! fails or results cannot be stored. If the upstream's host refuses a request because it is busy, prefetches that no
 //! client has joined end at once.
 
-mod select_blobs;
+mod plan;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -36,13 +36,13 @@ use roadstead_proto::image::name::Reference;
 use roadstead_proto::time::{Monotonic, Timestamp};
 use roadstead_proto::{limits, trace};
 use roadstead_upstream::error::UpstreamAnswer;
-use roadstead_upstream::health::by_source::Circuit;
+use roadstead_upstream::health::source::Circuit;
 use roadstead_upstream::parallel_ranges::SpeedUp;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
 
-use self::select_blobs::PlannedBlob;
+use self::plan::PlannedBlob;
 use super::blob_target::BlobTarget;
 use super::blobs::Blobs;
 use super::error::FetchError;
@@ -176,7 +176,7 @@ impl Prefetcher {
         let Some(view) = permit.registry().upstream(upstream) else { return };
         let permit = permit.at(view);
         let since = self.clock.monotonic();
-        for blob in select_blobs::plan(&manifest.bytes) {
+        for blob in plan::plan(&manifest.bytes) {
             let Some(place) = self.queue.try_take(&view.pulling_group()) else {
                 self.finish(Outcome::Failed("full"), entry.clone(), started);
                 continue;

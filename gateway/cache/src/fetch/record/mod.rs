@@ -5,7 +5,7 @@
 //! unreferenced until `roadstead_upkeep::store_space` deletes them.
 
 mod pending_record;
-mod retry_after_metadata_outage;
+mod pending_writer;
 mod running_records;
 
 use std::collections::VecDeque;
@@ -34,7 +34,7 @@ use tracing::{debug, warn};
 
 use self::pending_record::PendingRecord;
 pub(super) use self::pending_record::RecordTarget;
-use self::retry_after_metadata_outage::PendingWriter;
+use self::pending_writer::PendingWriter;
 use self::running_records::RunningRecords;
 use crate::cluster::session::{HeldLease, LeaseResponse, Session};
 use crate::metadata_cache::{AccessibleContent, CacheGeneration, MetadataCache};

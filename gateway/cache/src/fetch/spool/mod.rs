@@ -13,7 +13,7 @@
 //! fails.
 
 pub(crate) mod file;
-mod memory_and_slow_readers;
+mod state;
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -30,7 +30,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use self::file::{SpoolFile, SpoolFolder, UnnamedFile};
-use self::memory_and_slow_readers::{KEPT_BYTES, ReaderPosition, SHARE_BYTES, SpoolState};
+use self::state::{KEPT_BYTES, ReaderPosition, SHARE_BYTES, SpoolState};
 use crate::stored_objects::StoredRead;
 
 /// Bytes per read from the file, and per item of a reader's stream. A stalled client holds one item.

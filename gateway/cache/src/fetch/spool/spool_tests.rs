@@ -1,5 +1,5 @@
 use super::*;
-use crate::fetch::spool::memory_and_slow_readers::WINDOW_BYTES;
+use crate::fetch::spool::state::WINDOW_BYTES;
 
 fn body(len: usize) -> Vec<u8> {
     (0..len).map(|n| (n * 7 % 251) as u8).collect()

@@ -3,5 +3,5 @@
 mod adoption;
 mod images;
 mod pull_counts;
-mod savings_and_faults;
 mod storage;
+mod traffic;

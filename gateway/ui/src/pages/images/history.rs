@@ -51,7 +51,7 @@ impl<'a> History<'a> {
     }
 
     fn who(&self, seen: &TagDigest) -> String {
-        super::who_and_recall::address(self.group, &format!("{}@{}", self.explained.name, seen.digest))
+        super::pullers::address(self.group, &format!("{}@{}", self.explained.name, seen.digest))
     }
 
     /// The button next to a digest in the tag's history, such as "Pin": its label, and the URL of the form that it

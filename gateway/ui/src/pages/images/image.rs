@@ -183,7 +183,7 @@ impl ImagePage<'_> {
     fn who(&self, digest: Option<&str>) -> String {
         let name = &self.explained.name;
         let image = digest.map_or_else(|| name.clone(), |digest| with_reference(name, digest));
-        super::who_and_recall::address(self.registry.common.group_id, &image)
+        super::pullers::address(self.registry.common.group_id, &image)
     }
 
     fn address_in(&self, registry: &FullRegistry) -> String {

@@ -1,12 +1,12 @@
 //! The pages about cached images.
 
+mod actions;
 mod forecast;
 mod history;
 mod image;
 mod list;
-mod purge_and_download;
+mod pullers;
 mod shared;
-mod who_and_recall;
 
 use axum::Router;
 use axum::routing::get;
@@ -19,9 +19,9 @@ use crate::visit::Visit;
 
 pub fn routes() -> Router {
     Router::new()
-        .route("/ui/images", get(list::show).post(purge_and_download::change_chosen))
-        .route(who_and_recall::PATH, get(who_and_recall::show).post(who_and_recall::change))
-        .route("/ui/images/{*name}", get(image::show).post(purge_and_download::download_one))
+        .route("/ui/images", get(list::show).post(actions::change_chosen))
+        .route(pullers::PATH, get(pullers::show).post(pullers::change))
+        .route("/ui/images/{*name}", get(image::show).post(actions::download_one))
 }
 
 /// Reads at most `most` cached images with this full name or repository. There can be several, one for each upstream.

@@ -9,7 +9,7 @@ use axum::response::Response;
 use roadstead_api::{ClaimRuleSpec, IdentityProviderKind, unexpected_access, v1};
 
 use super::frame::{Headline, PROVIDERS};
-use super::group_and_role_fields::{Groups, ROLES, group_and_role};
+use super::grant::{Groups, ROLES, group_and_role};
 use super::providers;
 use crate::components::{Form, Question};
 use crate::error::{PageError, Result};

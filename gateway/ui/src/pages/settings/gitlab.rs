@@ -6,7 +6,7 @@ use roadstead_api::{GitLab, GitLabChange, GitLabSpec, IdentityProviderKind, Proj
 
 use super::claim_rules::ask_about_access;
 use super::frame::{GITLAB, Headline};
-use super::group_and_role_fields::{Groups, ROLES, group_and_role};
+use super::grant::{Groups, ROLES, group_and_role};
 use crate::components::{Command, Form, Pager, Question};
 use crate::error::{PageError, RULES_CONFLICT, Result, optional};
 use crate::format::counted;

@@ -5,7 +5,7 @@ use axum::extract::Path;
 use roadstead_api::{Group, GroupName, GroupSpec, RegistryFields, Token, v1, v4};
 
 use super::frame::{GROUPS, Headline};
-use super::group_and_role_fields::Groups;
+use super::grant::Groups;
 use crate::api::List;
 use crate::components::{Form, Pager, Question};
 use crate::error::{PageError, Result};

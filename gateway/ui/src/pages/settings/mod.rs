@@ -4,11 +4,11 @@ mod claim_rules;
 mod cleanup;
 mod frame;
 mod gitlab;
-mod group_and_role_fields;
+mod grant;
 mod groups;
 mod maintenance;
 mod providers;
-mod scrub_and_gc;
+mod storage_jobs;
 mod tokens;
 
 use axum::Router;
@@ -44,6 +44,6 @@ pub fn routes() -> Router {
         .route("/ui/settings/maintenance/signing-keys/{id}/retire", post(maintenance::retire_key))
         .route("/ui/settings/maintenance/backup", post(maintenance::back_up))
         .route("/ui/settings/maintenance/reseal", post(maintenance::reseal))
-        .route("/ui/settings/maintenance/gc", post(scrub_and_gc::collect_garbage))
-        .route("/ui/settings/maintenance/scrub", post(scrub_and_gc::scrub))
+        .route("/ui/settings/maintenance/gc", post(storage_jobs::collect_garbage))
+        .route("/ui/settings/maintenance/scrub", post(storage_jobs::scrub))
 }

@@ -2,11 +2,11 @@
 
 use askama::Template;
 use axum::extract::Path;
-use roadstead_api::endpoints_and_roles::Endpoint;
+use roadstead_api::endpoints::Endpoint;
 use roadstead_api::{ClaimRule, IdentityProvider, IdentityProviderSpec, v1};
 
 use super::frame::{Headline, PROVIDERS};
-use super::group_and_role_fields::Groups;
+use super::grant::Groups;
 use crate::components::{Form, Pager, Question, Sign, State};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;

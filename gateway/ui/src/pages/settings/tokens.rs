@@ -12,7 +12,7 @@ use roadstead_proto::limits;
 use roadstead_proto::time::{DAY, Timestamp};
 
 use super::frame::{Headline, TOKENS};
-use super::group_and_role_fields::{Groups, ROLES, group_and_role};
+use super::grant::{Groups, ROLES, group_and_role};
 use crate::api::List;
 use crate::components::{Command, Form, Pager, Question, Sign, State};
 use crate::error::{PageError, Result};

@@ -3,7 +3,7 @@
 use askama::Template;
 use axum::response::{Html, IntoResponse as _};
 use http::StatusCode;
-use roadstead_api::endpoints_and_roles::Endpoint;
+use roadstead_api::endpoints::Endpoint;
 use roadstead_api::{ConnectionDetails, ConnectionFields, ConnectionTest, ConnectionTestFields, LAYERS_BLOCKED, v4};
 use roadstead_proto::configuration::upstream::NOT_RENEWED;
 

@@ -15,7 +15,7 @@ use url::Url;
 
 use crate::error::{Result, UpstreamFault};
 use crate::protocol::concurrency_limits::QUEUE_TIMEOUT;
-use crate::protocol::host_in_errors::host_of;
+use crate::protocol::error_context::host_of;
 
 /// Added to the timeout of an outer operation, so that the requests inside it time out first. Without a margin, their
 /// timers and the outer one would expire at the same instant, and could fire in any order.

@@ -15,8 +15,8 @@ use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::metadata::query::ContentView;
 use roadstead_proto::records::story::Step;
 
-use super::by_rules::ByRules;
 use super::is_in_a_region;
+use super::rule_effects::ByRules;
 use super::stored_images::ImageContent;
 use crate::call::DiagnosisCall;
 

@@ -1,10 +1,10 @@
 //! Explains a pull without asking an upstream: where the image would come from, whether the cached copy is fresh, and
 //! who may pull it.
 
-mod by_rules;
 mod findings;
 mod hidden_upstreams;
 mod pullers;
+mod rule_effects;
 mod stored_images;
 
 use std::sync::Arc;
@@ -26,12 +26,12 @@ use roadstead_proto::image::tag_history::SeenDigest;
 use roadstead_proto::image_reference::{ImageReference, with_reference};
 use roadstead_proto::metadata::query::{Consistency, ContentView};
 
-use self::by_rules::ByRules;
 use self::findings::{Findings, TagCopy};
 use self::hidden_upstreams::hidden_upstreams;
 use self::pullers::who_may_pull;
+use self::rule_effects::ByRules;
 use self::stored_images::{ImageContent, stored_content};
-use super::last_pull_and_deletion::{last_deletion, last_failure};
+use super::recent_activity::{last_deletion, last_failure};
 use crate::call::DiagnosisCall;
 use crate::error::ApiError;
 use crate::reply::Reply;

@@ -1,0 +1,166 @@
+//! `roadstead check`: the worker that runs a program for each digest, and the list of its results.
+
+mod program;
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::bail;
+use roadstead_api::{CheckClaim, CheckReport, CheckResult, CheckTask, GroupName, v1};
+use roadstead_cli_common::api::{Api, ApiError};
+use roadstead_cli_common::exit::progress;
+use roadstead_cli_common::text_forms::DurationText;
+use roadstead_proto::configuration::rule::CheckName;
+use roadstead_proto::records::checks::CLAIM;
+use roadstead_proto::text::short_id;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::sleep;
+
+use self::program::{IMAGE, Program};
+use crate::error::{InputError, Result};
+use crate::find;
+use crate::output::{Column, CommandOutput, cell, time};
+
+const RUN_ABOUT: &str = "\
+Run a program for each digest that needs a check, until it is stopped
+
+  roadstead token create signer --check signed
+  roadstead check run signed -- cosign verify --key vendor.pub {image}
+
+Use the token of the first command. {image} becomes a reference by digest through Roadstead, and DOCKER_CONFIG has the password for it. \
+Exit code 0 is a pass. Any number of workers can run the same check.";
+
+/// The pause of an idle worker, and after a failed request.
+const POLL_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// List the checks of digests, those that have not passed first
+    List {
+        /// The group, by number or path [default: that of the default registry]
+        #[arg(long)]
+        group: Option<GroupName>,
+        /// Most lines to list
+        #[arg(long, value_name = "NUMBER", default_value_t = 50)]
+        limit: usize,
+    },
+    /// Run a program for each digest that needs a check, until it is stopped
+    #[command(long_about = RUN_ABOUT)]
+    Run(Worker),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Worker {
+    /// The check, as in the rule `require IMAGE passes NAME`
+    name: CheckName,
+    /// Read findings from the program's standard output
+    #[arg(long, value_name = "FORMAT", value_parser = ["sarif"])]
+    findings: Option<String>,
+    /// Time after which the program is killed, and the digest fails; at most 1h
+    #[arg(long, value_name = "DURATION", default_value = "10m")]
+    timeout: DurationText,
+    /// Interval at which the images in use are checked again
+    #[arg(long, value_name = "DURATION", default_value = "1d")]
+    every: DurationText,
+    /// The program and its arguments; no shell reads them
+    #[arg(last = true, required = true)]
+    program: Vec<OsString>,
+}
+
+const COLUMNS: [Column<CheckResult>; 6] = [
+    ("CHECK", |one| cell(&one.check)),
+    ("IMAGE", |one| cell(one.tag.as_ref().map_or_else(|| one.name.clone(), |tag| format!("{}:{tag}", one.name)))),
+    ("DIGEST", |one| cell(short_id(&one.digest))),
+    ("STATE", CheckResult::summary),
+    ("AT (UTC)", |one| time(&one.at)),
+    ("OUTPUT", |one| if one.state == roadstead_api::CheckState::Failed { cell(&one.output) } else { String::new() }),
+];
+
+/// `authorities` is the file of `--ca`, which the program needs too.
+pub async fn run(api: &Api, command: Command, authorities: Option<&Path>) -> Result {
+    match command {
+        Command::List { group, limit } => {
+            let request = v1::LIST_CHECKS.id(find::group(api, group).await?);
+            let all = api.list_first(limit, "list the checks", request).await?;
+            let more = if all.len() == limit { "A higher --limit may list more.\n" } else { "" };
+            Ok(CommandOutput::list(&COLUMNS, all, "No digest has needed a check yet.").and(more))
+        }
+        Command::Run(worker) => {
+            let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+            tokio::select! {
+                result = worker.run(api, authorities) => result?,
+                _ = terminate.recv() => {}
+                _ = interrupt.recv() => {}
+            }
+            Ok(CommandOutput::new("", serde_json::json!({})))
+        }
+    }
+}
+
+impl Worker {
+    /// Returns only with an error that a retry cannot mend.
+    async fn run(&self, api: &Api, authorities: Option<&Path>) -> Result<()> {
+        if !self.program.iter().any(|word| word.to_string_lossy().contains(IMAGE)) {
+            bail!(InputError::Invalid(format!("no argument of the program has {IMAGE}, so it would check nothing")));
+        }
+        if self.timeout.0 > Duration::from_hours(1) {
+            bail!(InputError::Invalid("--timeout may be at most 1h".to_owned()));
+        }
+        let claim = CheckClaim { check: self.name.to_string() };
+        let mut last_error = None;
+        progress(format_args!("Waiting for digests that need the check `{}`.", self.name));
+        loop {
+            match api.call("ask for a digest", v1::CLAIM_CHECK.fields(&claim)).await.map(|task| task.into_value()) {
+                Ok(Some(task)) => {
+                    self.check(api, task, authorities).await?;
+                    continue;
+                }
+                Ok(None) => last_error = None,
+                Err(error) if error.is_temporary() => {
+                    if last_error.replace(error.to_string()) != last_error {
+                        progress(format_args!("{error}; this is tried again"));
+                    }
+                }
+                Err(ApiError::Forbidden { .. }) => {
+                    bail!("a worker needs a token of `roadstead token create NAME --check {}`", self.name)
+                }
+                Err(error) => return Err(error.into()),
+            }
+            sleep(POLL_EVERY).await;
+        }
+    }
+
+    async fn check(&self, api: &Api, task: CheckTask, authorities: Option<&Path>) -> Result<()> {
+        let running = CheckReport { name: task.name.clone(), digest: task.digest.clone(), ..CheckReport::default() };
+        let send = async |report| api.call("report the check", v1::REPORT_CHECK.fields(report)).await;
+        let renew = async {
+            loop {
+                sleep(CLAIM / 3).await;
+                drop(send(&running).await);
+            }
+        };
+        let program = Program {
+            words: &self.program,
+            timeout: self.timeout.0,
+            has_findings: self.findings.is_some(),
+            authorities,
+        };
+        let host = api.host();
+        let result = tokio::select! {
+            result = program.run(&host, &task) => result?,
+            never = renew => never,
+        };
+        let again_in_seconds = Some(u32::try_from(self.every.0.as_secs()).unwrap_or(u32::MAX));
+        let report = CheckReport { name: task.name.clone(), digest: task.digest.clone(), again_in_seconds, ..result };
+        let outcome = match report.has_passed {
+            Some(true) => "passed".to_owned(),
+            _ => format!("failed: {}", cell(report.output.lines().last().unwrap_or_default())),
+        };
+        progress(format_args!("{}@{} {outcome}", cell(&task.name), cell(&task.digest)));
+        if let Err(error) = send(&report).await {
+            progress(format_args!("{error}; the digest is checked again"));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,93 @@
+//! `roadstead group`: lists, creates and deletes groups. A group is a tenant with its own registries, upstreams and
+//! tokens.
+
+use roadstead_api::{FullRegistry, Group, RegistryFields, Role, v1, v4};
+use roadstead_cli_common::api::{Api, ApiError, Received};
+use roadstead_cli_common::text_forms::shown;
+use roadstead_proto::configuration::registry::{GroupError, GroupRef};
+use roadstead_proto::text::shell_word;
+use serde_json::json;
+
+use crate::error::Result;
+use crate::find::identify;
+use crate::names::Names;
+use crate::output::{Column, CommandOutput, cell, time};
+
+pub(crate) const LONG_ABOUT: &str = "\
+List, create and delete groups.
+
+A group is a tenant. Its tokens reach only its own virtual registries, upstreams and cache, unless they have the role admin. Other
+commands select a group with --group.";
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// List all groups; without the role admin, the token's group and those that share upstreams with it
+    List,
+    /// Create a group and its first virtual registry; for admins
+    #[command(alias = "add")]
+    Create {
+        /// Its path, such as team-a or platform/ci. A group cannot be renamed
+        path: String,
+        /// The name of its first virtual registry [default: the path]
+        #[arg(long, value_name = "NAME")]
+        registry: Option<String>,
+    },
+    /// Delete a group that has no registries, upstreams, tokens and rules for CI jobs; for admins
+    Delete {
+        /// Its path or number
+        group: String,
+    },
+}
+
+pub async fn run(api: &Api, command: Command) -> Result {
+    match command {
+        Command::List => {
+            Ok(CommandOutput::list(&COLUMNS, api.list("list groups", v1::LIST_GROUPS).await?, "No groups."))
+        }
+        Command::Create { path, registry } => create(api, &path, registry).await,
+        Command::Delete { group } => {
+            let action = format!("delete group `{}`", shown(&group));
+            api.call(action, v1::DELETE_GROUP.id(group.as_str().into())).await?;
+            Ok(CommandOutput::new(format!("Deleted group `{}`.\n", shown(&group)), json!({ "deleted": group })))
+        }
+    }
+}
+
+/// Creates the group together with its first registry, in one request.
+async fn create(api: &Api, path: &str, registry: Option<String>) -> Result {
+    let action = format!("create group `{}`", shown(path));
+    let refused = |reason: &str| ApiError::Refused { action: action.clone(), reason: reason.to_owned() };
+    if path.parse::<GroupRef>().is_err() {
+        return Err(refused(&GroupError.to_string()).into());
+    }
+    if api.call(&action, v1::WHOAMI).await?.role != Role::Admin {
+        return Err(ApiError::Forbidden { action }.into());
+    }
+    if find(api, &action, path).await?.is_some() {
+        return Err(refused("it exists already; see `roadstead group list`").into());
+    }
+
+    let fields = RegistryFields { name: Some(registry.unwrap_or_else(|| path.to_owned())), description: None };
+    let id = api.call(&action, v4::CREATE_REGISTRY.id(path.into()).fields(&fields)).await?.id;
+    let registry = api.call(&action, v1::SHOW_REGISTRY.id(id)).await?;
+    let group = find(api, &action, path).await?.ok_or_else(|| refused("the server does not list it"))?;
+    let next = format!(
+        "\nIts first registry is `{}`, with the pull prefix {}\n\nNext: roadstead upstream add NAME URL --registry {}\n      \
+         roadstead token create NAME --group {}\n",
+        cell(&registry.common.name),
+        Names::of_groups(api).await?.pull_prefix(&registry),
+        identify::<FullRegistry>(api, &id.to_string()).await.map(|registry| shell_word(&registry.name))?,
+        shell_word(path),
+    );
+    Ok(CommandOutput::one(&COLUMNS, group).and(&next))
+}
+
+/// Finds a group by its path or ID. `None` if it does not exist or the caller cannot see it.
+async fn find(api: &Api, action: &str, name: &str) -> Result<Option<Received<Group>>, ApiError> {
+    let all = api.list(action, v1::LIST_GROUPS).await?;
+    let index = all.iter().position(|group| group.path == name || name.parse() == Ok(group.id));
+    Ok(index.map(|index| all.take(index)))
+}
+
+const COLUMNS: [Column<Group>; 3] =
+    [("ID", |group| cell(group.id)), ("PATH", |group| cell(&group.path)), ("CREATED", |group| time(&group.created_at))];

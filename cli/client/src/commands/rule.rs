@@ -1,0 +1,311 @@
+//! `roadstead rule`: lists, adds, edits, removes and tries out the rules of a group. A rule can warn about an image,
+//! replace it, refuse it or delay it.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+
+use anyhow::{Context as _, anyhow, bail};
+use roadstead_api::{Effect, GroupName, MIRRORS_GO_PAST, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1};
+use roadstead_cli_common::api::{Api, Received};
+use roadstead_proto::configuration::rule as domain;
+use roadstead_proto::text::Note;
+use roadstead_proto::text::count;
+
+use super::usage::days_since;
+use crate::consent::Consent;
+use crate::error::{InputError, Result};
+use crate::find::{self, Named as _};
+use crate::output::{CommandOutput, INCOMPLETE, cell, image, table, time};
+use crate::shared_upstreams::own_upstream;
+use roadstead_cli_common::text_forms::aligned;
+
+const ADD_ABOUT: &str = "\
+Add a rule, and show which past pulls it would have applied to
+
+  warn python:3.9                                  serve it with a warning
+  replace python:3.13 with dhi.io/python:3.13      answer the tag with another image
+  replace bitnami/** with bitnamilegacy/**         keep the rest of the name, and the tag
+  deny quay.io/**                                  refuse it
+  allow quay.io/prometheus/*                       make an exception to these three
+  cooldown ** 3d                                   hold new digests of tags; `3d strict` holds new tags too
+  require dhi.io/** passes signed                  serve only digests that passed; see `roadstead check run`
+  pin python:3.13 to sha256:…                      see `roadstead tag pin`
+
+A rule holds in all registries of the group. It may end with `in REGISTRY`, `from DATE`, `until DATE` and `for TEAM, …`:
+
+  roadstead rule add 'deny node:16 in ci from 2027-01-15 for shop'
+
+Before its date, a rule only warns. A short name is completed if it has one meaning: python becomes docker.io/library/python.
+* matches within a path segment, and ** matches anything. The most specific rule that matches decides.";
+
+/// To preview the effect of a new rule, it is tried on the pulls of this many past days.
+const TRIAL_DAYS: u32 = 28;
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// List the rules and pins
+    List(Scope),
+    /// Add a rule, and show which past pulls it would have applied to
+    #[command(long_about = ADD_ABOUT)]
+    Add {
+        /// The rule, such as 'replace bitnami/** with bitnamilegacy/**'
+        rule: domain::Rule,
+        #[command(flatten)]
+        fields: Fields,
+    },
+    /// Change a rule, or turn a warning into a replacement
+    Edit {
+        /// Its text, or its number in the list
+        rule: String,
+        /// Its new text [default: unchanged]
+        new: Option<domain::Rule>,
+        /// Serve the image that the rule recommends
+        #[arg(long, conflicts_with = "new")]
+        replace: bool,
+        #[command(flatten)]
+        fields: Fields,
+    },
+    /// Remove a rule
+    #[command(alias = "delete")]
+    Remove {
+        /// Its text, or its number in the list
+        rule: String,
+        #[command(flatten)]
+        scope: Scope,
+    },
+    /// Show which past pulls an additional rule would have applied to; changes nothing
+    #[command(allow_missing_positional = true)]
+    Try {
+        /// An upstream, by number or name, to try the rule there and not in the group
+        #[arg(conflicts_with_all = ["registry", "group"])]
+        upstream: Option<String>,
+        /// The rule, such as 'deny python for shop'
+        rule: domain::Rule,
+        /// The first day: a date such as 2026-11-01, or a duration before now
+        #[arg(long = "from", value_name = "TIME", default_value = "28d", value_parser = days_since)]
+        days: u32,
+        /// Most lines to list
+        #[arg(long, value_name = "NUMBER", default_value_t = 20)]
+        limit: usize,
+        #[command(flatten)]
+        scope: Scope,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Fields {
+    /// Why the rule exists; clients read it
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<Note>,
+    /// The image that a warning or a refusal recommends
+    #[arg(long, value_name = "IMAGE")]
+    instead: Option<Note>,
+    #[command(flatten)]
+    consent: Consent,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Scope {
+    /// The group, by number or path [default: that of the default registry]
+    #[arg(long, conflicts_with = "registry")]
+    group: Option<GroupName>,
+    /// Only this registry, by number or name; the same as `in REGISTRY`
+    #[arg(long)]
+    registry: Option<String>,
+}
+
+/// The group that a command acts on, with its rules.
+struct Group<'a> {
+    api: &'a Api,
+    name: GroupName,
+    /// The registry that `--registry` narrows a rule to.
+    registry: Option<String>,
+    rules: Received<Vec<Rule>>,
+}
+
+impl<'a> Group<'a> {
+    async fn load(api: &'a Api, scope: Scope) -> Result<Self> {
+        let (name, registry) = match scope.group {
+            Some(group) => (group, None),
+            None => {
+                let registry = find::registry(api, scope.registry.as_deref()).await?;
+                (GroupName::Id(registry.group()), scope.registry.map(|_| registry.name().to_owned()))
+            }
+        };
+        let rules = api.call("list the rules", v1::LIST_GROUP_RULES.id(name.clone())).await?;
+        Ok(Self { api, name, registry, rules })
+    }
+
+    /// Tries a rule, and returns it with full names.
+    async fn try_rule(&self, rule: domain::Rule, days: u32) -> Result<(domain::Rule, Received<RuleTrial>)> {
+        if let Some((own, flag)) = rule.registry.as_ref().zip(self.registry.as_ref())
+            && own != flag
+        {
+            bail!(InputError::Invalid(format!(
+                "the rule has `in {}`, but --registry is `{}`; leave out one of them",
+                cell(own),
+                cell(flag)
+            )));
+        }
+        let rule = domain::Rule { registry: rule.registry.or(self.registry.clone()), ..rule };
+        let query = RuleTrialQuery { rule: rule.to_string(), days: Some(days.into()) };
+        let trial = self.api.call("check the rule", v1::TRY_GROUP_RULE.id(self.name.clone()).fields(&query)).await?;
+        Ok((trial.completed(rule), trial))
+    }
+
+    /// Finds a rule by its number, or by its text, which may have short names.
+    async fn find(&self, text: &str) -> Result<domain::Rule> {
+        let mut rules = self.rules.iter().filter_map(|rule| rule.to_domain().ok());
+        let found = match (text.parse::<usize>(), text.parse()) {
+            (Ok(number), _) => rules.nth(number.wrapping_sub(1)),
+            (_, Ok(rule)) => {
+                let full = self.try_rule(rule, 1).await?.0.to_string();
+                rules.find(|rule| [&*full, text].contains(&&*rule.to_string()))
+            }
+            _ => None,
+        };
+        found.ok_or_else(|| anyhow!("the group has no rule `{}`; see `roadstead rule list`", cell(text)))
+    }
+
+    /// Adds a rule, in place of `edited` if that is given.
+    async fn add(&self, rule: domain::Rule, edited: Option<&domain::Rule>, consent: Consent) -> Result {
+        let (rule, trial) = self.try_rule(rule, TRIAL_DAYS).await?;
+        consent.ask(trial.doubts.clone())?;
+        let remove = Vec::from_iter(edited.map(ToString::to_string));
+        let displaced = Rule::displaced(&self.rules, &rule).map(ToString::to_string);
+        let former: BTreeSet<_> = remove.iter().chain(&displaced).map(cell).collect();
+        let former = Vec::from_iter(former).join("` and `");
+        let former = if former.is_empty() { former } else { format!(" in place of `{former}`") };
+        let add = vec![Rule::from(&rule)];
+        let rules = change(self.api, self.name.clone(), RuleChange { add, remove, ..RuleChange::default() }).await?;
+        let scope = if rule.registry.is_none() { " It holds in all registries of the group." } else { "" };
+        let text = format!("{}\nThe rule was added{former}.{scope}\n{}", list(&rules, None), summary(&trial, &rule));
+        Ok(CommandOutput::new(text, rules.into_json()))
+    }
+}
+
+pub async fn run(api: &Api, command: Command) -> Result {
+    Ok(match command {
+        Command::List(scope) => {
+            let group = Group::load(api, scope).await?;
+            CommandOutput::new(list(&group.rules, group.registry.as_deref()), group.rules.into_json())
+        }
+        Command::Add { rule, fields: Fields { reason, instead, consent, scope } } => {
+            let rule = domain::Rule { reason, instead: rule.instead.or(instead), ..rule };
+            Group::load(api, scope).await?.add(rule, None, consent).await?
+        }
+        Command::Edit { rule, new, replace, fields: Fields { reason, instead, consent, scope } } => {
+            let group = Group::load(api, scope).await?;
+            let old = group.find(&rule).await?;
+            let mut rule = new.clone().unwrap_or_else(|| old.clone());
+            rule.instead = new.and_then(|new| new.instead).or(instead);
+            rule.reason = reason;
+            // The messages stay only with the same image.
+            if old.image.as_str().ends_with(rule.image.as_str()) {
+                rule.reason = rule.reason.or(old.reason.clone());
+                rule.instead = rule.instead.or(old.instead.clone());
+            }
+            if replace {
+                rule.instead.as_ref().context("the rule recommends no image; name the replacement with --instead")?;
+                rule.effect = domain::Effect::Replace;
+            }
+            group.add(rule, Some(&old), consent).await?
+        }
+        Command::Remove { rule, scope } => {
+            let group = Group::load(api, scope).await?;
+            let text = group.find(&rule).await?.to_string();
+            let removed = format!("Removed: {}\n", cell(&text));
+            let rules = change(api, group.name, RuleChange { remove: vec![text], ..RuleChange::default() }).await?;
+            CommandOutput::new(removed, rules.into_json())
+        }
+        Command::Try { upstream: None, rule, days, limit, scope } => {
+            let (rule, trial) = Group::load(api, scope).await?.try_rule(rule, days).await?;
+            let doubts: String = trial.doubts.iter().map(|doubt| format!("Warning: {}\n", cell(doubt))).collect();
+            let text = format!("{}{doubts}{}", summary(&trial, &rule), accounts(&trial, limit));
+            let end = format!("\nNothing was changed. `roadstead rule add` adds the rule: {}\n", cell(&rule));
+            CommandOutput::new(text + &end, trial.into_json())
+        }
+        Command::Try { upstream: Some(upstream), rule, days, limit, .. } => {
+            let upstream = own_upstream(api, &upstream).await?;
+            let query = RuleTrialQuery { rule: rule.to_string(), days: Some(days.into()) };
+            let request = v1::TRY_RULE.id(upstream.id).fields(&query);
+            let trial = api.call(format!("try the rule at upstream {upstream}"), request).await?;
+            // The summary describes the past pulls that the rule would have denied, so it is always worded for a `deny`
+            // rule. An `allow` rule denies pulls too: once an upstream has one, it denies every image that matches no
+            // rule.
+            let rule = domain::Rule { effect: domain::Effect::Deny, ..rule };
+            let text = summary(&trial, &rule) + &accounts(&trial, limit);
+            CommandOutput::new(
+                text + "\nNothing was changed. `roadstead upstream rules` sets the rules.\n",
+                trial.into_json(),
+            )
+        }
+    })
+}
+
+pub(super) async fn change(api: &Api, group: GroupName, change: RuleChange) -> Result<Received<Vec<Rule>>> {
+    Ok(api.call("change the rules", v1::CHANGE_GROUP_RULES.id(group).fields(&change)).await?)
+}
+
+/// Lists all rules, or those that hold in `registry`.
+fn list(rules: &[Rule], registry: Option<&str>) -> String {
+    if rules.is_empty() {
+        return "The group has no rules. `roadstead rule add --help` shows how to add one.\n".to_owned();
+    }
+    let holds = |(_, rule): &(usize, &Rule)| registry.zip(rule.registry.as_ref()).is_none_or(|(one, only)| one == only);
+    let line = |(index, rule): (usize, &Rule)| {
+        let instead =
+            rule.instead.as_ref().filter(|_| rule.effect != Effect::Replace).map(|image| format!("use {image}"));
+        let message: Vec<_> = rule.reason.clone().into_iter().chain(instead).collect();
+        vec![cell(index + 1), cell(rule), cell(message.join("; "))]
+    };
+    aligned(&["NUMBER", "RULE", "MESSAGE"], rules.iter().enumerate().filter(holds).map(line))
+}
+
+fn summary(trial: &RuleTrial, rule: &domain::Rule) -> String {
+    let mut text = format!("{}.\n", trial.summary(rule.effect.into()));
+    if rule.effect == domain::Effect::Deny {
+        let _ = writeln!(text, "{}", MIRRORS_GO_PAST.replace(". ", ".\n"));
+    }
+    if trial.has_other_groups {
+        text.push_str(
+            "Other groups use this upstream too. The rule would apply to them, and only an admin sees their pulls.\n",
+        );
+    }
+    if !trial.is_complete {
+        text.push_str(INCOMPLETE);
+    }
+    text
+}
+
+fn accounts(trial: &RuleTrial, limit: usize) -> String {
+    let lines = trial.refused.iter().map(|one| {
+        let name = image(&one.image, one.tag.as_deref());
+        vec![cell(&one.by.principal), name, count(one.by.pulls), time(&one.by.last_pulled_at)]
+    });
+    table(&["ACCOUNT", "IMAGE", "PULLS", "LAST"], lines, limit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_line_of_a_trial_is_the_answer() {
+        let harmless = RuleTrial { days: 7, upstream_pulls: 100_000, is_complete: true, ..RuleTrial::default() };
+        let harmful = RuleTrial { pulls: 91_240, principals: 212, teams: 1, ..harmless.clone() };
+        for (trial, rule, expected) in [
+            (&harmless, "warn a", "It would have warned in no pull in the last 7 days, of 100,000 pulls in all.\n"),
+            (
+                &harmful,
+                "deny a",
+                "It would have refused 91,240 pulls of 212 accounts in 1 team in the last 7 days.\nA client that",
+            ),
+        ] {
+            let text = summary(trial, &rule.parse().unwrap());
+            assert!(text.starts_with(expected), "{text}");
+        }
+    }
+}

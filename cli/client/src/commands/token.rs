@@ -1,0 +1,199 @@
+//! `roadstead token`: creates, lists and revokes access tokens, and replaces the admin token.
+
+use std::fs::{File, OpenOptions, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use roadstead_api::endpoints::Endpoint;
+use roadstead_api::{GroupName, GroupQuery, Role, Token, TokenSpec, admin_of_all, v1};
+use roadstead_cli_common::api::Api;
+use roadstead_cli_common::arguments::{named, seconds};
+use roadstead_cli_common::exit::progress;
+use roadstead_cli_common::text_forms::DurationText;
+use roadstead_proto::text::shell_word;
+use serde_json::json;
+
+use crate::consent::Consent;
+use crate::error::Result;
+use crate::find::{Named, identify};
+use crate::names::{NamedColumn, Names};
+use crate::output::{CommandOutput, cell, properties, time, time_or};
+
+impl Named for Token {
+    const KIND: &'static str = "token";
+    const LIST: Endpoint<(), GroupQuery, Vec<Self>> = v1::LIST_TOKENS;
+    const SHOW: Endpoint<u64, (), Self> = v1::SHOW_TOKEN;
+
+    fn id(&self) -> u64 {
+        self.id
+    }
+
+    fn group(&self) -> u64 {
+        self.group_id
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// List tokens, without their secret values
+    List {
+        /// Only those of this group, by its number or path
+        #[arg(long)]
+        group: Option<GroupName>,
+    },
+    /// Create a token; its value is shown only once
+    #[command(alias = "add")]
+    Create {
+        /// Its name, unique in its group
+        name: String,
+        /// Its group, by number or path
+        #[arg(long, default_value = "default")]
+        group: GroupName,
+        /// Its permissions
+        #[arg(long, value_parser = named(Role::ALL, Role::name), default_value = "reader")]
+        role: Role,
+        /// Make it the token of a worker, which may do nothing but run this check
+        #[arg(long, value_name = "NAME", conflicts_with = "role")]
+        check: Option<String>,
+        /// Time until it expires, or `never` [default: 90d]
+        #[arg(long, value_name = "DURATION", value_parser = lifetime)]
+        expires_in: Option<Lifetime>,
+        #[command(flatten)]
+        consent: Consent,
+    },
+    /// Revoke a token
+    #[command(alias = "delete")]
+    Revoke {
+        /// Its number or name
+        token: String,
+    },
+    /// Replace the admin token; the previous one is never accepted again
+    Rotate {
+        /// Write the new token to this file instead of showing it
+        #[arg(long, value_name = "FILE")]
+        out: Option<PathBuf>,
+    },
+}
+
+/// How long a new token is valid.
+#[derive(Debug, Clone, Copy)]
+pub enum Lifetime {
+    Limited(DurationText),
+    Unlimited,
+}
+
+fn lifetime(text: &str) -> Result<Lifetime, String> {
+    if text == "never" {
+        return Ok(Lifetime::Unlimited);
+    }
+    text.parse::<DurationText>().map(Lifetime::Limited).map_err(|error| format!("{error}, or `never`"))
+}
+
+pub async fn run(api: &Api, command: Command) -> Result {
+    Ok(match command {
+        Command::List { group } => {
+            let query = GroupQuery { group_id: group };
+            let all = api.list("list tokens", v1::LIST_TOKENS.fields(&query)).await?;
+            CommandOutput::list(
+                &Names::of_groups(api).await?.columns(&COLUMNS),
+                all,
+                "No tokens; create one with `roadstead token create NAME`.",
+            )
+        }
+        Command::Create { name, group, role, check, expires_in, consent } => {
+            let is_default = ["default", "1"].contains(&&*group.to_string());
+            consent.ask((role == Role::Admin && !is_default).then(|| admin_of_all(&group)))?;
+            let fields = TokenSpec {
+                token: None,
+                name,
+                group_id: group,
+                role,
+                check,
+                expires_at: None,
+                expires_in_seconds: match expires_in {
+                    Some(Lifetime::Limited(duration)) => Some(seconds(duration)),
+                    Some(Lifetime::Unlimited) | None => None,
+                },
+                never_expires: Some(matches!(expires_in, Some(Lifetime::Unlimited))),
+            };
+            // The group names are fetched before the token is created. The server returns the token only once, so no
+            // request may fail between its creation and its output.
+            let names = Names::of_groups(api).await?;
+            let created = api.call("create the token", v1::CREATE_TOKEN.fields(&fields)).await?;
+            let usage = match &created.common.check {
+                Some(check) => format!(
+                    "Give it to the worker as ROADSTEAD_TOKEN:\n\n  roadstead check run {} -- PROGRAM …",
+                    cell(check)
+                ),
+                None => format!(
+                    "Sign in with the token as the password:\n\n  docker login --username ci {}",
+                    shell_word(api.host())
+                ),
+            };
+            let text = format!("\n{usage}\n\nThe token, which is not shown again:\n\n{}\n", cell(&created.token));
+            CommandOutput::new(properties(&names.columns(&COLUMNS), &created.common), created.into_json()).and(&text)
+        }
+        Command::Revoke { token } => {
+            let token = identify::<Token>(api, &token).await?;
+            api.call(format!("revoke token {token}"), v1::REVOKE_TOKEN.id(token.id)).await?;
+            CommandOutput::new(format!("Revoked token {token}.\n"), json!({"revoked": token.id}))
+        }
+        Command::Rotate { out } => rotate(api, out.as_deref()).await?,
+    })
+}
+
+async fn rotate(api: &Api, out: Option<&Path>) -> Result {
+    // The output file is opened before the admin token is replaced, so that the old token stays valid if the file is
+    // not writable. The file is overwritten in place, so its owner does not change.
+    let open = |path: &Path| {
+        let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path);
+        // If the file is open to all users, the permission bits for "others" are cleared. The group bits are kept,
+        // because the server may read the file as a member of its Unix group.
+        let file = file.and_then(|file| match file.metadata()? {
+            found if found.is_file() && found.mode() & 0o007 != 0 => {
+                file.set_permissions(Permissions::from_mode(found.mode() & 0o770)).map(|()| file)
+            }
+            _ => Ok(file),
+        });
+        file.with_context(|| format!("cannot open {} for the new token; the admin token is unchanged", path.display()))
+    };
+    let file = out.map(open).transpose()?;
+    let names = Names::of_groups(api).await?;
+    let created = api.call("replace the admin token", v1::ROTATE_ADMIN_TOKEN).await?;
+    if let Some((path, file)) = out.zip(file) {
+        match overwrite(file, &created.token) {
+            Ok(()) => {
+                let text = format!("Replaced the admin token. The new one is in {}.\n", path.display());
+                return Ok(CommandOutput::new(
+                    text,
+                    json!({"id": created.common.id, "file": path.display().to_string()}),
+                ));
+            }
+            Err(error) => progress(format_args!("cannot write {}: {error}; store the token yourself", path.display())),
+        }
+    }
+    let text = format!("\nThe new admin token, which is not shown again:\n\n{}\n", cell(&created.token));
+    Ok(CommandOutput::new(properties(&names.columns(&COLUMNS), &created.common), created.into_json()).and(&text))
+}
+
+fn overwrite(mut file: File, token: &str) -> io::Result<()> {
+    file.set_len(0)?;
+    writeln!(file, "{token}")?;
+    file.sync_all()
+}
+
+const COLUMNS: [NamedColumn<Token>; 7] = [
+    ("ID", |token, _| cell(token.id)),
+    ("GROUP", |token, names| names.group(token.group_id)),
+    ("NAME", |token, _| cell(&token.name)),
+    ("ROLE", |token, _| cell(token.permissions())),
+    ("CREATED", |token, _| time(&token.created_at)),
+    ("EXPIRES", |token, _| time_or(token.expires_at.as_ref(), "never")),
+    ("USED", |token, _| time_or(token.last_used_at.as_ref(), "never")),
+];

@@ -1,0 +1,117 @@
+//! Waits at the start of a gateway until a node answers, and creates the initial configuration if the cluster has none.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use roadstead_cli_common::time_limits::POLL_EVERY;
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaError, MetaStore};
+use roadstead_storage::object::ClusterObjects;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::directory::SecretKey;
+use crate::settings::Settings;
+use crate::startup::admin_token::{has_other_admin_token, put_admin_token};
+use crate::startup::bootstrap::{ConfigureError, Configured, configure, settings_without_effect};
+use crate::startup::restore::ensure_no_backup;
+use crate::startup::seed;
+
+/// How often a warning is logged while the gateway waits for a metadata node to answer.
+const WARNING_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The settings and secrets that a gateway needs to join a cluster at start-up.
+pub(crate) struct JoinCredentials<'a> {
+    /// The gateway's settings. The upstreams that they list are used only if the cluster has no configuration yet.
+    pub(crate) settings: &'a Settings,
+    /// The secret key, which must be able to decrypt the stored upstream passwords.
+    pub(crate) key: &'a SecretKey,
+    /// The gateway's admin token, if it has one. It replaces the admin token that the cluster has stored.
+    pub(crate) token: Option<&'a Secret>,
+    /// The object store, whose backups reveal whether an empty cluster is new or has lost its metadata.
+    pub(crate) store: &'a ClusterObjects,
+}
+
+/// Waits until a metadata node answers, and returns the cluster's configuration. Creates the initial configuration if
+/// there is none. Returns `None` if `stop` is cancelled first.
+pub(crate) async fn join(
+    meta: &dyn MetaStore,
+    credentials: &JoinCredentials<'_>,
+    stop: &CancellationToken,
+) -> Result<Option<Configured>> {
+    let mut last_warning: Option<Instant> = None;
+    loop {
+        let Some(attempt) = stop.run_until_cancelled(attempt(meta, credentials)).await else { return Ok(None) };
+        let error = match attempt.as_ref().err().and_then(|error| error.downcast_ref::<ConfigureError>()) {
+            Some(ConfigureError::Metadata(error @ (MetaError::Unavailable(_) | MetaError::NotLeader { .. }))) => error,
+            _ => return attempt.map(Some),
+        };
+        if last_warning.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
+            last_warning = Some(Instant::now());
+            tracing::warn!(%error, "waiting for the nodes: not ready until one answers");
+        }
+        if stop.run_until_cancelled(tokio::time::sleep(POLL_EVERY)).await.is_none() {
+            return Ok(None);
+        }
+    }
+}
+
+async fn attempt(meta: &dyn MetaStore, credentials: &JoinCredentials<'_>) -> Result<Configured> {
+    match meta.configuration(Consistency::Linearizable).await {
+        Ok(stored) => with_quorum(meta, credentials, stored).await,
+        Err(error) => without_quorum(meta, credentials, error).await,
+    }
+}
+
+async fn with_quorum(
+    meta: &dyn MetaStore,
+    credentials: &JoinCredentials<'_>,
+    stored: Configuration,
+) -> Result<Configured> {
+    credentials.key.prove(&stored)?;
+    let JoinCredentials { settings, key, token, store } = credentials;
+    if stored.groups.is_empty() {
+        let how_to_restore = "stop the nodes, empty their data directories, and run `roadstead cluster restore`";
+        ensure_no_backup(store, &key.keyring, how_to_restore).await?;
+    }
+
+    let mut configured = configure(meta, &stored, settings, &key.keyring, *token).await?;
+    // Checks a second time that this gateway's key decrypts the stored passwords. Another gateway may have stored the
+    // initial configuration meanwhile, with a different key.
+    credentials.key.prove(&configured.configuration)?;
+    if let Some(token) = credentials.token {
+        let replaces = has_other_admin_token(&configured.configuration, token).then(|| {
+            "the admin token of this gateway has replaced the stored one, which is never accepted again: set the new one on all \
+             gateways".to_owned()
+        });
+        configured.warnings.extend(put_admin_token(meta, token).await?.or(replaces));
+    }
+    Ok(configured)
+}
+
+/// Reads the configuration from a single raft node, whose copy may be stale. That is enough to serve pulls, so a
+/// gateway can restart even while the nodes have no quorum.
+async fn without_quorum(
+    meta: &dyn MetaStore,
+    credentials: &JoinCredentials<'_>,
+    error: MetaError,
+) -> Result<Configured> {
+    let local = meta.configuration(Consistency::Local).await;
+    let Ok(configuration) = local else { return Err(ConfigureError::from(error).into()) };
+    if seed::first_registry(&configuration).is_none() {
+        return Err(ConfigureError::from(error).into());
+    }
+    credentials.key.prove(&configuration)?;
+    let mut warnings = vec![format!(
+        "the nodes have no quorum ({error}): this gateway uses the configuration of one node, and changes nothing"
+    )];
+    if credentials.token.is_some_and(|token| has_other_admin_token(&configuration, token)) {
+        let warning = "the admin token of this gateway is not the stored one, and is not accepted: if it is a new one, restart this \
+                       gateway when the nodes have a quorum";
+        warnings.push(warning.to_owned());
+    }
+    warnings.extend(settings_without_effect(credentials.settings, &configuration));
+    Ok(Configured { configuration, warnings })
+}

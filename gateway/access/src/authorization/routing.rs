@@ -1,0 +1,284 @@
+//! Decides which images a name may mean, and in which order they are tried. This is a pure function of the
+//! configuration, the client, the name and the time. Pulls, warm-ups, explanations and the completion of short names
+//! all use it.
+//!
+//! | the request has | candidates |
+//! |---|---|
+//! | a host, in the name or in `ns` | the upstreams that stand for it |
+//! | no prefix and no host | Docker Hub, unless an upstream owns the name; without Docker Hub, as in the next row |
+//! | a prefix and no host | the upstreams in order; then the official image `library/…`, if the registry allows it |
+//!
+//! `owns` and the rules of upstreams hold in every row. The rules of the group are matched against the full name at
+//! each upstream:
+//!
+//! - A replaced or pinned image ends the list. Only the official image follows a replacement by wildcard, which says
+//!   nothing about whether the original exists.
+//! - A denied image stays on the list of a tag, so that a denial never hands the name to the next upstream.
+//! - A client requests the layers of a replacement under the original name. So a request by digest also has all
+//!   replacements of the name as candidates.
+//! - The worker of a check gets only digests and signatures, of the images for which a rule requires its check.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use roadstead_metadata::snapshot::{RegistryView, UpstreamView};
+use roadstead_proto::configuration::rule::{ClientRules, GroupRule, ImageRules};
+use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::image::namespace::{HUB, Namespace};
+use roadstead_proto::limits;
+use roadstead_proto::time::Timestamp;
+
+use super::candidate::{Candidate, Candidates, ImageRequest, Replaced};
+use super::denial::Denial;
+use super::permit::Permit;
+use super::registry_access::RegistryAccess;
+use super::upstream_filter;
+
+/// Why a name can mean no image.
+#[derive(Debug, Clone)]
+pub enum NoCandidate {
+    /// No upstream stands for the host that the client named.
+    UnknownHost(Namespace),
+    /// Rules deny all images that the name could mean.
+    Denied(Arc<Denial>),
+}
+
+/// Lists the images that a request may mean.
+pub fn candidates(
+    access: &RegistryAccess<'_>,
+    request: ImageRequest,
+    now: Timestamp,
+) -> Result<Candidates, NoCandidate> {
+    let registry = access.registry;
+    let rules = match access.check() {
+        None => registry.rules_for(|| access.account(), now),
+        Some(_) if request.digest().is_none() => return Err(NoCandidate::Denied(Arc::new(Denial::of_worker()))),
+        Some(check) => ClientRules::of_all_clients(&registry.rules, now)
+            .with_verdicts(registry.verdicts.clone())
+            .for_worker(check, Some(&registry.registry.name)),
+    };
+    let mut list = ListBuilder::new(registry, request.digest().is_some());
+    let candidate = |(view, repository)| Candidate {
+        permit: Permit::new(view, repository),
+        reference: request.reference.clone(),
+        replaced: None,
+        rules: Vec::new(),
+    };
+    let (written, official) = repositories(registry, &request)?;
+    if list.add(candidate(written), &rules).is_continue()
+        && let Some(official) = official
+    {
+        let _ = list.add(candidate(official), &rules);
+    }
+    list.add_replacements_for_digest(&rules);
+    let ListBuilder { mut candidates, has_allowed, denied, excluded, .. } = list;
+    if !has_allowed {
+        if let Some(denial) = denied.or(excluded.clone()) {
+            return Err(NoCandidate::Denied(denial));
+        }
+        candidates.push(candidate((registry.narrowed(Vec::new()), request.repository.clone())));
+    }
+    let (revision, is_for_worker) = (access.revision, access.check().is_some());
+    Ok(Candidates {
+        request,
+        registry: Arc::clone(registry),
+        list: candidates,
+        denial: excluded,
+        revision,
+        is_for_worker,
+        now,
+    })
+}
+
+/// The upstreams and repositories that a request may mean before the rules of the group apply, in order.
+pub fn before_rules(registry: &Arc<RegistryView>, request: &ImageRequest) -> Vec<(Arc<UpstreamView>, RepositoryName)> {
+    let mut all = Vec::new();
+    for (view, repository) in
+        repositories(registry, request).into_iter().flat_map(|(first, next)| [Some(first), next]).flatten()
+    {
+        let (view, _) = upstream_filter::apply(&view, &repository, None);
+        all.extend(view.upstreams.iter().map(|upstream| (Arc::clone(upstream), repository.clone())));
+    }
+    all
+}
+
+/// The full name of a requested image, whether or not it exists. `None` if the name may mean images at several hosts.
+pub fn full_name(registry: &Arc<RegistryView>, request: &ImageRequest) -> Option<String> {
+    let mut names = before_rules(registry, request).into_iter().map(|(view, repository)| view.full_name(&repository));
+    let first = names.next().or_else(|| Some(format!("{}/{}", request.host.as_ref()?, request.repository)))?;
+    names.all(|name| name == first).then_some(first)
+}
+
+/// A repository, and the upstreams that are asked for it in order.
+type Repository = (Arc<RegistryView>, RepositoryName);
+
+/// The table above: the name as written, and the official image if the name falls back to it.
+fn repositories(
+    registry: &Arc<RegistryView>,
+    request: &ImageRequest,
+) -> Result<(Repository, Option<Repository>), NoCandidate> {
+    let name = &request.repository;
+    let at = |host: &str| registry.for_host(host, name).map(|(view, repository)| (Arc::clone(view), repository));
+    if let Some(host) = &request.host {
+        return Ok((at(host.as_str()).ok_or_else(|| NoCandidate::UnknownHost(host.clone()))?, None));
+    }
+    let search = registry.search(name);
+    let is_owned = |name| search.upstreams.iter().any(|view| !view.is_hub() && view.policy.owns(name));
+    if request.is_to_mirror
+        && let Some(hub) = at(HUB)
+    {
+        if !is_owned(name) {
+            return Ok((hub, None));
+        }
+        let asked = search.upstreams.iter().filter(|view| view.is_hub() || view.policy.owns(name));
+        return Ok(((search.narrowed(asked.cloned().collect()), name.clone()), None));
+    }
+    let may_be_official = registry.registry.official_images && name.has_one_segment() && !is_owned(name);
+    let official = may_be_official.then(|| at(HUB)).flatten().filter(|(hub, official)| {
+        let is_searched = hub.upstreams.iter().any(|view| !view.upstream.settings.needs_host());
+        is_searched && !search.upstreams.iter().any(|view| view.policy.owns(official))
+    });
+    Ok(((Arc::clone(search), name.clone()), official))
+}
+
+/// Applies the rules to one repository after the other.
+struct ListBuilder<'a> {
+    registry: &'a RegistryView,
+    is_by_digest: bool,
+    candidates: Vec<Candidate>,
+    /// Whether any upstream on the list is not denied.
+    has_allowed: bool,
+    /// The denial to report if all upstreams on the list are denied.
+    denied: Option<Arc<Denial>>,
+    /// The denial of an upstream that is not on the list.
+    excluded: Option<Arc<Denial>>,
+    /// For a request by digest: the replacements of the names so far, by full name. They are added at the end.
+    replacements: Vec<(String, Option<Candidate>)>,
+}
+
+impl<'a> ListBuilder<'a> {
+    fn new(registry: &'a RegistryView, is_by_digest: bool) -> Self {
+        let (candidates, replacements) = (Vec::new(), Vec::new());
+        Self { registry, is_by_digest, candidates, has_allowed: false, denied: None, excluded: None, replacements }
+    }
+
+    /// Adds a repository at those of its upstreams that may be asked. Returns whether the list goes on after it.
+    fn add(&mut self, whole: Candidate, rules: &ClientRules) -> ControlFlow<()> {
+        let (repository, tag) = (whole.permit.repository(), whole.tag());
+        let (view, excluded) = upstream_filter::apply(&whole.permit.registry, repository, tag);
+        let with_name =
+            |denial: Denial| Arc::new(denial.of_replacement(whole.replaced.as_ref().map(|_| whole.full_name())));
+        self.excluded = self.excluded.take().or(excluded.map(with_name));
+        if let Some(rules) = rules.of_any_images(view.upstreams.len()) {
+            self.has_allowed |= !view.upstreams.is_empty();
+            self.push(&whole, view, rules);
+            return ControlFlow::Continue(());
+        }
+        let mut asked: Vec<(Arc<UpstreamView>, ImageRules)> = Vec::new();
+        for upstream in &view.upstreams {
+            let name = upstream.full_name(repository);
+            let of_image = rules.of_image(&name);
+            if of_image.is_uncovered() {
+                self.denied.get_or_insert_with(|| Arc::new(Denial::of_worker()));
+                continue;
+            }
+            for rule in of_image.replacing().filter(|_| self.is_by_digest) {
+                let target = rule.replacement(&name).filter(|_| self.replacements.len() < limits::REPLACEMENTS_MAX);
+                if let Some(target) = target.filter(|target| self.replacements.iter().all(|(known, _)| known != target))
+                {
+                    self.replacements.push((target, replacement(self.registry, &whole, &name, rule, &of_image)));
+                }
+            }
+            let of_list = whole.reference.is_none().then(|| of_image.replacing_all_tags()).flatten();
+            match of_list.or_else(|| of_image.denying_or_replacing(tag)) {
+                Some(rule) if rule.rule.replacement_name().is_some() => {
+                    self.push_some(&whole, &view, asked);
+                    match replacement(self.registry, &whole, &name, rule, &of_image) {
+                        Some(replacement) => drop(self.add(replacement, &rules.without_replacements())),
+                        None => self.excluded = Some(Arc::new(Denial::of_group(rule, Some(upstream.upstream.id)))),
+                    }
+                    let has_wildcard = rule.rule.image.as_str().contains('*');
+                    return if has_wildcard { ControlFlow::Continue(()) } else { ControlFlow::Break(()) };
+                }
+                Some(rule) => {
+                    let denial = with_name(Denial::of_group(rule, Some(upstream.upstream.id)));
+                    // Of several denials, that of Docker Hub is most likely about the image that the client means.
+                    self.denied = self.denied.take().filter(|_| !upstream.is_hub()).or(Some(denial));
+                    if self.is_by_digest {
+                        self.excluded.clone_from(&self.denied);
+                        continue;
+                    }
+                }
+                None if tag.is_some_and(|tag| of_image.pin(tag).is_some()) => {
+                    self.push_some(&whole, &view, asked);
+                    let of_host: Vec<_> =
+                        view.upstreams.iter().filter(|one| one.host == upstream.host).cloned().collect();
+                    let rules = vec![of_image; of_host.len()];
+                    self.push(&whole, view.narrowed(of_host), rules);
+                    self.has_allowed = true;
+                    return ControlFlow::Break(());
+                }
+                None => self.has_allowed = true,
+            }
+            asked.push((Arc::clone(upstream), of_image));
+        }
+        self.push_some(&whole, &view, asked);
+        ControlFlow::Continue(())
+    }
+
+    /// Adds the replacements for a request by digest. The number of their upstreams is limited, so that no
+    /// configuration makes a request expensive.
+    fn add_replacements_for_digest(&mut self, rules: &ClientRules) {
+        let mut upstreams = 0;
+        for replacement in std::mem::take(&mut self.replacements).into_iter().filter_map(|(_, found)| found) {
+            if upstreams < limits::UPSTREAMS_PER_REGISTRY {
+                upstreams += replacement.permit.registry().upstreams.len();
+                let _ = self.add(replacement, &rules.without_replacements());
+            }
+        }
+    }
+
+    fn push_some(&mut self, whole: &Candidate, view: &Arc<RegistryView>, asked: Vec<(Arc<UpstreamView>, ImageRules)>) {
+        let (upstreams, rules) = asked.into_iter().unzip();
+        self.push(whole, view.reduced(upstreams), rules);
+    }
+
+    fn push(&mut self, whole: &Candidate, view: Arc<RegistryView>, rules: Vec<ImageRules>) {
+        if !view.upstreams.is_empty() {
+            let permit = Permit::new(view, whole.permit.repository().clone());
+            self.candidates.push(Candidate {
+                permit,
+                rules,
+                reference: whole.reference.clone(),
+                replaced: whole.replaced.clone(),
+            });
+        }
+    }
+}
+
+/// The candidate that `rule` puts in place of `original`, which has the full name `name` and the rules `rules`. `None`
+/// if no upstream stands for the replacement's host.
+fn replacement(
+    registry: &RegistryView,
+    original: &Candidate,
+    name: &str,
+    rule: &GroupRule,
+    rules: &ImageRules,
+) -> Option<Candidate> {
+    let target = rule.replacement(name)?;
+    let (host, path) = target.split_once('/')?;
+    let (view, repository) = registry.for_host(host, &path.parse().ok()?)?;
+    let image_tag = original.tag().filter(|tag| tag.subject().is_none());
+    let other_tag = image_tag.and(rule.replacement_tag()).cloned().map(Reference::Tag);
+    let notice = rules.warning(image_tag).map_or(&rule.notice, |(_, notice)| notice).clone();
+    Some(Candidate {
+        permit: Permit::new(Arc::clone(view), repository),
+        reference: other_tag.or_else(|| original.reference.clone()),
+        replaced: Some(Arc::new(Replaced { original: name.to_owned(), notice, rule: rule.number })),
+        rules: Vec::new(),
+    })
+}
+
+#[cfg(test)]
+#[path = "routing_tests.rs"]
+mod tests;

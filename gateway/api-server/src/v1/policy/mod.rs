@@ -1,0 +1,5 @@
+//! The handlers that decide which images may be pulled: rules, recalls and checks.
+
+pub(crate) mod checks;
+pub(crate) mod rules;
+pub(crate) mod verdicts;

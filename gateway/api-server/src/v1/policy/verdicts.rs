@@ -1,0 +1,198 @@
+//! The handlers for verdicts on digests. A change waits for all gateways to confirm it, and then reports its effects.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use roadstead_api::{DigestVerdict, Puller, Pullers, TagFallback, VerdictChange, VerdictEffects, v1};
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::rule::ClientRules;
+use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::split_host;
+use roadstead_proto::image_reference::ImageReference;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::fleet::FleetMember;
+use roadstead_proto::metadata::query::TagView;
+use roadstead_proto::records::statistics::PullersQuery;
+use roadstead_proto::text::Note;
+use roadstead_proto::time::Timestamp;
+use tokio::time::{Instant, sleep};
+
+use crate::call::{Call, ReportCall};
+use crate::error::ApiError;
+use crate::reply::Reply;
+use crate::router::Route;
+use crate::services::newest_available;
+use crate::v1::reports::pullers::{parse_digest, pullers, verdicts};
+
+/// How long a change waits for the gateways. They normally confirm within two keep-alives.
+const CONFIRMATION_WAIT: Duration = Duration::from_secs(8);
+/// For this long, a gateway that has lost contact is assumed to be still serving. One that was killed and replaced
+/// under another name looks the same, and must not fail recalls for long.
+const LOST_GATEWAY_SERVES: Duration = Duration::from_hours(1);
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![Route::new(v1::LIST_VERDICTS, list), Route::with(v1::CHANGE_VERDICTS, change)]
+}
+
+async fn list(call: Call) -> Result<Reply, ApiError> {
+    let configuration = call.configuration().await?;
+    let mut all: Vec<_> = verdicts(&configuration, Some(call.group(&configuration)?.id)).collect();
+    // A recall for all groups may have taken the indexes of other groups with it.
+    all.retain(|one| call.is_admin() || one.group.is_some() || one.cause.is_none());
+    all.sort_by_key(|one| (std::cmp::Reverse(one.at), one.cause));
+    call.page_of(all, DigestVerdict::from)
+}
+
+async fn change(call: ReportCall, change: VerdictChange) -> Result<Reply, ApiError> {
+    let configuration = call.configuration().await?;
+    let group = Some(call.group(&configuration)?.id).filter(|_| !change.all_groups);
+    if change.all_groups && !call.is_admin() {
+        return Err(ApiError::Forbidden);
+    }
+    let (add, remove) = parse(&call, &change)?;
+    let has_verdict =
+        |digest: &Digest| verdicts(&configuration, None).any(|one| (&one.digest, one.group) == (digest, group));
+    if let Some(digest) = remove.first().filter(|_| !remove.iter().any(has_verdict)) {
+        let scope = if change.all_groups { "for all groups" } else { "of this group alone" };
+        return Err(ApiError::field("undo", format_args!("has {digest}, on which there is no verdict {scope}")));
+    }
+    let recalled: Vec<_> = add.iter().filter(|one| one.kind == VerdictKind::Recalled).map(|one| one.digest).collect();
+    let (_, configuration) = call.change(Command::ChangeVerdicts { group, add, remove }).await?;
+    let mut unconfirmed_gateways = wait_for_gateways(&call, &configuration).await;
+
+    if call.common.snapshots.applied_revision() < configuration.revision {
+        unconfirmed_gateways.insert(call.services.session.gateway().0.clone());
+    }
+
+    let roots = BTreeSet::from_iter(&recalled);
+    let caused = configuration
+        .verdicts
+        .iter()
+        .filter(|one| one.group == group && one.cause.is_some_and(|cause| roots.contains(&cause)));
+    let all: BTreeSet<_> = caused.map(|one| one.digest).chain(recalled.iter().copied()).collect();
+    let digests = Vec::from_iter(all.iter().copied());
+    let images = newest_available(|consistency| call.common.meta.images(group, &digests, consistency)).await?;
+    let lost = images
+        .lost_gateways
+        .into_iter()
+        .filter(|lost| !lost.is_back && call.now().since(Timestamp(lost.at)) < LOST_GATEWAY_SERVES);
+    unconfirmed_gateways.extend(lost.map(|lost| lost.gateway));
+    let named = newest_available(|consistency| call.common.meta.images(group, &recalled, consistency)).await?;
+    let mut spared = BTreeSet::from_iter(named.platforms);
+    for recall in verdicts(&configuration, group).filter(|one| one.kind == VerdictKind::Recalled) {
+        spared.remove(&recall.digest);
+    }
+    let mut effects = VerdictEffects {
+        also_recalled: all.iter().filter(|digest| !roots.contains(digest)).map(Digest::to_string).collect(),
+        spared: spared.iter().map(Digest::to_string).collect(),
+        uncached: named.uncached.iter().map(Digest::to_string).collect(),
+        unconfirmed_gateways: unconfirmed_gateways.into_iter().collect(),
+        ..VerdictEffects::default()
+    };
+    if !recalled.is_empty() {
+        let search = PullersQuery { group: group.map(|id| id.0), to: u64::MAX, ..PullersQuery::default() };
+        effects.pulled = pullers(&call, &configuration, &recalled, search).await?;
+    }
+    effects.tags = fallbacks(&call, group, &images.tags, &all, &effects.pulled);
+    Reply::json(&effects)
+}
+
+/// The verdicts to add, and the digests whose verdicts are removed.
+fn parse(call: &Call, change: &VerdictChange) -> Result<(Vec<Verdict>, Vec<Digest>), ApiError> {
+    let VerdictChange { recall, release, undo, reason, all_groups } = change;
+    if !(1..=limits::DIGESTS_MAX).contains(&(recall.len() + release.len() + undo.len())) {
+        return Err(ApiError::field("base", format_args!("a change must have 1 to {} digests", limits::DIGESTS_MAX)));
+    }
+    let reason: Option<Note> =
+        reason.as_deref().map(str::parse).transpose().map_err(|error| ApiError::field("reason", error))?;
+    if reason.is_none() && !recall.is_empty() {
+        return Err(ApiError::field("reason", "is required for a recall"));
+    }
+    let author = call.caller.name().with_kind(call.caller.name().name);
+    let verdict =
+        |kind, digest| Verdict { author: author.clone(), reason: reason.clone(), ..Verdict::new(kind, digest) };
+    let mut add = Vec::new();
+    for text in recall {
+        add.push(verdict(VerdictKind::Recalled, parse_digest("recall", text)?));
+    }
+    for text in release {
+        let is_full = |(name, _): &(&str, _)| split_host(name).is_some() && name.parse::<ImageReference>().is_ok();
+        let expected = || ApiError::field("release", "must have full names with a digest, and be for one group");
+        let (name, digest) = text.split_once('@').filter(is_full).filter(|_| !all_groups).ok_or_else(expected)?;
+        add.push(Verdict {
+            name: Some(name.to_owned()),
+            ..verdict(VerdictKind::Released, parse_digest("release", digest)?)
+        });
+    }
+    Ok((add, undo.iter().map(|text| parse_digest("undo", text)).collect::<Result<_, _>>()?))
+}
+
+/// Waits until all gateways use `configuration`, and have recorded their earlier pulls. Returns those that do not use it.
+async fn wait_for_gateways(call: &ReportCall, configuration: &Configuration) -> BTreeSet<String> {
+    let (session, changed_at, end) = (&call.services.session, call.now(), Instant::now() + CONFIRMATION_WAIT);
+    let has_change = |member: &FleetMember| {
+        member.report.as_ref().is_some_and(|report| report.configuration >= configuration.revision)
+    };
+    let has_sent = |member: &FleetMember| {
+        member.report.iter().all(|report| report.unsent_since.is_none_or(|since| since > changed_at))
+    };
+    loop {
+        let fleet = session.fleet();
+        let others = || fleet.gateways.iter().filter(|member| member.registration.gateway != *session.gateway());
+        if Instant::now() >= end
+            || (!fleet.gateways.is_empty() && others().all(|member| has_change(member) && has_sent(member)))
+        {
+            return others()
+                .filter(|member| !has_change(member))
+                .map(|member| member.registration.gateway.0.clone())
+                .collect();
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// What the tags get now that would otherwise get one of the digests `recalled`, for a client without rules of its own.
+fn fallbacks(
+    call: &Call,
+    group: Option<GroupId>,
+    tags: &[TagView],
+    recalled: &BTreeSet<Digest>,
+    pulled: &Pullers,
+) -> Vec<TagFallback> {
+    let snapshot = call.snapshot();
+    let mut fallbacks = BTreeSet::new();
+    for registry in snapshot.registries.values().filter(|view| group.is_none_or(|group| view.registry.group == group)) {
+        let rules = registry.rules_for(String::new, call.now());
+        let without = rules.clone().with_verdicts(registry.verdicts.without_recalls());
+        for TagView { entry, history } in tags {
+            let Some((view, tag)) = registry.upstream(entry.upstream).zip(entry.reference.tag()) else { continue };
+            let name = view.full_name(&entry.repository);
+            // The cache of a shared upstream would reveal what other groups pull.
+            let is_own = |one: &Puller| one.name == name && one.tags.contains(tag.as_str());
+            if !call.caller.can_see(view.upstream.group) && !pulled.pullers.iter().any(is_own) {
+                continue;
+            }
+            let digest = |rules: &ClientRules| match rules.of_image(&name).choose(tag, history, &[]).ok()? {
+                Some(choice) => Some(choice.digest),
+                None => history.first().map(|seen| seen.digest),
+            };
+            let is_hit = |digest: Digest| recalled.contains(&digest);
+            // An earlier recall may already have moved the tag back to one of these digests.
+            let is_passed = history
+                .iter()
+                .map(|seen| seen.digest)
+                .take_while(|newer| registry.verdicts.recall(newer).is_some())
+                .any(is_hit);
+            if is_passed || digest(&without).is_some_and(is_hit) {
+                fallbacks.insert(TagFallback {
+                    image: format!("{name}:{tag}"),
+                    digest: digest(&rules).map(|digest| digest.to_string()),
+                });
+            }
+        }
+    }
+    fallbacks.into_iter().collect()
+}

@@ -1,0 +1,274 @@
+//! The blob downloads that are running on this gateway. Concurrent requests for the same blob from the same upstream
+//! registry share one download.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use roadstead_base::headers::loop_detection;
+use roadstead_base::telemetry::steps;
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::upstream::SourceId;
+use roadstead_proto::epoch::FencingToken;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::trace::{self, Span, SpanKind};
+use roadstead_upstream::UpstreamClient;
+use roadstead_upstream::health::source::Circuit;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::blob_target::BlobTarget;
+use super::coordinator::{Coordination, Coordinator, State};
+use super::error::{FetchError, upstream_fault};
+use super::in_flight::priority::DownloadPriority;
+use super::in_flight::{AdmittedReader, Download};
+use super::spool::{SpoolError, SpoolReader, SpoolSpace};
+use crate::metadata_cache::MetadataCache;
+
+/// The clients that share a download.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum SharedBy {
+    /// The clients of all gateways in the region share the download. Only this kind of download takes the cluster-wide
+    /// lease and is written to the object store.
+    Region,
+    /// Only the clients of this gateway share the download. Used when the object store fails to read the stored blob.
+    Gateway,
+    /// Only the clients of one repository on this gateway share the download. Used when the blob is already being
+    /// downloaded for another repository, and this repository may not read that download.
+    Repository,
+}
+
+/// Identifies a running download. The upstream and repository are set only for [`SharedBy::Repository`].
+type DownloadKey = (SourceId, Digest, Option<(UpstreamId, RepositoryName)>);
+
+/// Starts downloads and keeps the running ones.
+pub struct RunningDownloads {
+    running: Mutex<HashMap<DownloadKey, Arc<Download>>>,
+    space: SpoolSpace,
+    coordinator: Coordinator,
+    client: Arc<UpstreamClient>,
+    metadata: Arc<MetadataCache>,
+    tasks: TaskTracker,
+    aborted: CancellationToken,
+}
+
+/// A request that takes part in a download.
+pub(super) struct JoinedDownload {
+    pub(super) download: Arc<Download>,
+    /// Reads the downloaded bytes for this request. `None` if the request may not read them yet.
+    pub(super) reader: Option<SpoolReader>,
+    /// Whether this request started the download.
+    pub(super) is_first: bool,
+}
+
+/// Removes the download from the running ones when its task ends, also after a panic.
+struct DownloadGuard {
+    downloads: Arc<RunningDownloads>,
+    download: Arc<Download>,
+}
+
+impl Drop for DownloadGuard {
+    fn drop(&mut self) {
+        if self.download.has_no_bytes() && !self.download.is_refused() {
+            self.downloads.metadata.failures.download_failed(self.download.target.entry());
+        }
+        if let Some(cause) = self.download.damage() {
+            let target = &self.download.target;
+            self.downloads.metadata.failures.download_damaged(&target.view, target.entry(), cause);
+        }
+        self.downloads.remove(&self.download);
+        // Fails the download if its task ended without a result. A download that has a result keeps it.
+        self.download.abandon();
+        self.download.priority.end();
+    }
+}
+
+fn key(target: &BlobTarget, shared_by: SharedBy) -> DownloadKey {
+    (
+        target.source(),
+        target.digest,
+        (shared_by == SharedBy::Repository).then(|| (target.view.upstream.id, target.repository.clone())),
+    )
+}
+
+impl RunningDownloads {
+    pub fn new(
+        coordinator: Coordinator,
+        space: SpoolSpace,
+        client: Arc<UpstreamClient>,
+        metadata: Arc<MetadataCache>,
+        tasks: TaskTracker,
+    ) -> Self {
+        Self {
+            running: Mutex::default(),
+            space,
+            coordinator,
+            client,
+            metadata,
+            tasks,
+            aborted: CancellationToken::new(),
+        }
+    }
+
+    /// Prepares for the end of the process: prefetches are cancelled, client downloads run to their end.
+    pub fn drain(&self) {
+        self.coordinator.draining().cancel();
+    }
+
+    /// Aborts all downloads at shutdown. A download that kept running would register this gateway with the cluster
+    /// again and acquire new leases.
+    pub fn abort(&self) {
+        self.aborted.cancel();
+    }
+
+    /// Waits until few enough downloads are running to start a background download (a prefetch or a warm-up).
+    pub async fn quiet(&self) {
+        self.coordinator.limits.quiet().await;
+    }
+
+    /// The running download of `digest` from `source` (a remote registry and the account used there), if there is one.
+    pub(super) fn find(&self, source: &SourceId, digest: &Digest) -> Option<Arc<Download>> {
+        self.running.lock().get(&(source.clone(), *digest, None)).cloned()
+    }
+
+    /// Removes `download` from the map of running downloads. A newer download of the same blob is left in the map.
+    pub(super) fn remove(&self, download: &Arc<Download>) {
+        let mut running = self.running.lock();
+        for repository in [None, key(&download.target, SharedBy::Repository).2] {
+            let key = (download.source.clone(), download.digest(), repository);
+            if running.get(&key).is_some_and(|current| Arc::ptr_eq(current, download)) {
+                running.remove(&key);
+            }
+        }
+    }
+
+    /// Starts a prefetch. `None` if the blob is already downloading.
+    pub(super) fn prefetch(
+        self: &Arc<Self>,
+        target: &BlobTarget,
+        size: u64,
+        unreadable: Option<FencingToken>,
+    ) -> Option<Arc<Download>> {
+        if self.running.lock().contains_key(&key(target, SharedBy::Region)) {
+            return None;
+        }
+        // `joined` includes a reader of the downloaded bytes, which a prefetch does not need. The reader is dropped on
+        // return, so that the download never waits for it.
+        let joined =
+            self.join_or_start(target, DownloadPriority::prefetch(size), SharedBy::Region, unreadable, false).ok()?;
+        joined.is_first.then_some(joined.download)
+    }
+
+    /// Joins the running download of the blob `target`, or starts one. If a client joins a prefetch, the prefetch
+    /// becomes a normal download.
+    ///
+    /// `has_copy` is true if another region stores the blob. The download then starts even if the upstream's circuit
+    /// breaker is open. `unreadable` is set if the blob's stored copy is missing or damaged, and identifies that copy
+    /// so that the download can replace it.
+    pub(super) fn join_or_start(
+        self: &Arc<Self>,
+        target: &BlobTarget,
+        priority: DownloadPriority,
+        shared_by: SharedBy,
+        unreadable: Option<FencingToken>,
+        has_copy: bool,
+    ) -> Result<JoinedDownload, FetchError> {
+        let view = &target.view;
+        let key = key(target, shared_by);
+        let (joined, state) = {
+            let mut running = self.running.lock();
+            let current = running.get(&key);
+            if let Some(download) = current
+                && download.spool.has_beginning()
+                && target.may_share(&download.target.view, &download.target.repository)
+            {
+                download.requesters.add(&target.requester);
+                if !priority.began_as_prefetch() {
+                    download.priority.promote();
+                }
+                // The trace of a request must not reveal that another repository is downloading the blob.
+                if download.target.is_of(view.upstream.id, &target.repository) {
+                    trace::step(|| steps::joined_download(&view.upstream.settings.name));
+                }
+                // A request gets a reader only if its repository may read this download. Otherwise it could slow the
+                // download down, which may have to wait for its slowest reader.
+                let has_access = download.admits(view.upstream.id, &target.repository);
+                let reader = has_access.then(|| download.spool.attach()).flatten();
+                return Ok(JoinedDownload { download: Arc::clone(download), reader, is_first: false });
+            }
+            if !has_copy && let Some(fault) = self.client.open_fault(view, Circuit::Blobs, &target.requester) {
+                return Err(upstream_fault(view, fault));
+            }
+            if !has_copy && let Some(fault) = self.metadata.failures.repeated_damage(view, &target.entry()) {
+                trace::step(|| fault.step(&view.upstream.settings.name));
+                return Err(upstream_fault(view, fault));
+            }
+            // Only one download of a blob can hold the lease (the exclusive right to download and store the blob). So
+            // the new download does not ask for it if another one is running here (`current`). That happens when this
+            // request could not join the other download, for example because its first bytes were already discarded.
+            let asks_for_lease = current.is_none() && shared_by == SharedBy::Region;
+            let state =
+                if asks_for_lease { State::AcquireLease(None) } else { State::Lead(Coordination::Uncoordinated) };
+            let download = Arc::new(Download::new(
+                target.clone(),
+                self.metadata.generation(),
+                self.space.spool(target.requester.group),
+                priority,
+                unreadable,
+            ));
+            let reader = download.spool.attach().ok_or(FetchError::Spool(SpoolError::Passed))?;
+            running.insert(key, Arc::clone(&download));
+            (JoinedDownload { download, reader: Some(reader), is_first: true }, state)
+        };
+        let download = Arc::clone(&joined.download);
+        let draining = self.coordinator.draining().clone();
+        let abandoned_prefetch = async move {
+            draining.cancelled().await;
+            if !download.priority.is_prefetch() {
+                std::future::pending::<()>().await;
+            }
+        };
+        // The guard is created outside the task, so that it also cleans up if the task is dropped before it first runs.
+        let guard = DownloadGuard { downloads: Arc::clone(self), download: Arc::clone(&joined.download) };
+        self.tasks.spawn(trace::carried(loop_detection::carried(async move {
+            let mut span = Span::begin(SpanKind::Internal, || "download".to_owned());
+            span.text("roadstead.digest", guard.download.digest());
+            tokio::select! {
+                () = guard.downloads.coordinator.run(&guard.download, state) => {}
+                () = abandoned_prefetch => {}
+                () = guard.download.priority.abandoned.cancelled() => {}
+                () = guard.downloads.aborted.cancelled() => {}
+            }
+            span.end(guard.download.failure());
+            if shared_by == SharedBy::Repository {
+                // A download that was aborted at shutdown has proven nothing, so it has to count as failed.
+                guard.download.abandon();
+                guard.downloads.record_access(&guard.download).await;
+            }
+        })));
+        Ok(joined)
+    }
+
+    /// Ends a prefetch, unless a client has joined it.
+    pub(super) fn abandon_prefetch(&self, download: &Arc<Download>) {
+        // Clients join under this lock too, so none can join between the check and the cancellation.
+        let mut running = self.running.lock();
+        if download.priority.is_prefetch() {
+            running.retain(|_, other| !Arc::ptr_eq(other, download));
+            download.priority.abandoned.cancel();
+        }
+    }
+
+    /// Records in the metadata that the repository of `download` may use a blob that was stored for another repository.
+    /// The finished download proves that this repository contains the blob too. The bytes are not stored a second time.
+    async fn record_access(&self, download: &Download) {
+        let Some(began) = download.began().filter(|_| !download.has_no_bytes()) else { return };
+        let reader = AdmittedReader { target: download.target.clone(), began };
+        // Another download may still be storing the blob. If so, this repository's right to use the blob is recorded
+        // when that download ends. Otherwise it is recorded now.
+        if self.find(&download.source, &download.digest()).is_none_or(|shared| shared.admit(reader.clone())) {
+            self.coordinator.access().record(&reader).await;
+        }
+    }
+}

@@ -1,0 +1,279 @@
+//! The cached copies of tags: which one a pull gets, and whether it is fresh, stale or must not be served.
+//!
+//! Copies belong to upstreams. Each time that a tag is served, the upstream order and the rules of the registry select
+//! one copy. So changing the order or the rules loses no copy.
+//!
+//! A *route* is a record in the metadata. It says that a registry has served a tag, and which earlier upstreams need
+//! not be asked again yet. Without routes, any client could use `?ns=` to cache a public image under a private name,
+//! and that image would be served in the next outage of the private upstream.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_access::authorization::Permit;
+use roadstead_base::headers::cache_status::CacheStatus;
+use roadstead_metadata::snapshot::UpstreamView;
+use roadstead_proto::cache::entry::{Freshness, TagEntry};
+use roadstead_proto::cache::recheck_interval::Absence;
+use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::upstream::OnNotFound;
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
+use roadstead_proto::time::Timestamp;
+use roadstead_upstream::UpstreamClient;
+
+use super::result::Resolved;
+use crate::fetch::fallthrough::may_be_skipped;
+use crate::fetch::manifests::{Manifest, Manifests};
+use crate::metadata_cache::{CachedTag, MetadataCache, RequestKey, TagAnswers};
+
+/// How long a tag is served after it disappeared upstream (`on_not_found = stale`).
+const STALE_IF_NOT_FOUND: Duration = Duration::from_hours(24);
+/// If the upstream has deleted images of a repository, the repository's tags are checked this often, even while they
+/// are fresh.
+const DELETED_IMAGE_CHECK_EVERY: Duration = Duration::from_mins(1);
+
+/// A cached tag of one upstream, with the manifest that it points to.
+#[derive(Debug, Clone)]
+pub(super) struct CachedCopy {
+    pub(super) view: Arc<UpstreamView>,
+    pub(super) entry: TagEntry,
+    pub(super) manifest: Manifest,
+}
+
+impl CachedCopy {
+    /// Time since the upstream last confirmed that the tag names this digest. A check that did not find the tag is not
+    /// a confirmation.
+    fn age(&self, now: Timestamp) -> Duration {
+        let TagEntry { gone_since, checked_at, .. } = self.entry;
+        now.since(gone_since.map_or(checked_at, |missing| missing.min(checked_at)))
+    }
+
+    /// Converts this cached tag into the result that a pull gets.
+    pub(super) fn resolved(self, status: CacheStatus, now: Timestamp) -> Resolved {
+        let is_new = matches!(status, CacheStatus::Miss | CacheStatus::Collapsed);
+        let age = shown_age(&self.view, self.age(now)).filter(|_| !is_new);
+        Resolved {
+            manifest: self.manifest,
+            upstream: self.view.upstream.id,
+            status,
+            age,
+            history: Some(self.entry.history),
+        }
+    }
+
+    /// Converts this cached tag into the result that a pull gets, marked as stale. `reason` says why the upstream could
+    /// not confirm the tag.
+    pub(super) fn stale(self, tag: &Tag, reason: &'static str, now: Timestamp) -> Resolved {
+        let by = self.age(now).saturating_sub(self.view.upstream.settings.lifetime(tag).0);
+        self.resolved(CacheStatus::Stale { reason, by }, now)
+    }
+}
+
+/// The value of the `Age` header. It is omitted if the upstream is shared from another group (tenant), because it would
+/// reveal when that group pulled the tag.
+pub(super) fn shown_age(view: &UpstreamView, age: Duration) -> Option<Duration> {
+    view.other_group.is_none().then_some(age)
+}
+
+/// Whether the cached entry of a tag may be served at all: as fresh, or as stale while its upstream fails.
+pub(super) fn is_usable(view: &UpstreamView, tag: &Tag, entry: &TagEntry, now: Timestamp) -> bool {
+    let (validity, stale_if_error) = view.upstream.settings.lifetime(tag);
+    let keeps_deleted = view.upstream.settings.on_not_found == OnNotFound::Stale && tag.subject().is_none();
+    entry.upstream_epoch == view.upstream.epoch
+        && entry.freshness(now, validity, stale_if_error) != Freshness::Expired
+        && entry.gone_since.is_none_or(|since| keeps_deleted && now.since(since) < STALE_IF_NOT_FOUND)
+}
+
+/// Returns the upstream's last "not found" for a tag, if that answer is still valid. A pull may then skip this
+/// upstream. The answer becomes invalid when the upstream serves the tag, or when the registry's configuration changes:
+/// its upstream order, its rules, or an upstream's address or password.
+pub(super) fn absence(permit: &Permit, view: &UpstreamView, answers: &TagAnswers) -> Option<Absence> {
+    let (absence, revision) = answers.absence?;
+    let is_skipped = |entry: &TagEntry| may_be_skipped(view) && entry.checked_at < absence.asked_at;
+    (revision >= permit.routing() && answers.entry.as_ref().is_none_or(is_skipped)).then_some(absence)
+}
+
+/// A cached tag that can be served without a request to any upstream.
+pub(super) struct FreshEntry<'a> {
+    pub(super) view: &'a Arc<UpstreamView>,
+    pub(super) entry: TagEntry,
+    pub(super) status: CacheStatus,
+    /// Whether an earlier upstream in the order, which did not have the tag, is due to be asked again.
+    pub(super) is_recheck_due: bool,
+    /// Whether the registry has served the tag from this upstream since its upstream order or rules last changed.
+    pub(super) has_route: bool,
+}
+
+/// What is known about a tag at each upstream that a pull may use.
+#[derive(Debug)]
+pub(super) struct TagState {
+    pub(super) tag: Tag,
+    /// In lookup order.
+    pub(super) upstreams: Vec<(Arc<UpstreamView>, CachedTag)>,
+    /// The cached manifest that may be served for the tag, fresh or stale, as of the time when this state was read.
+    pub(super) copy: Option<CachedCopy>,
+}
+
+impl TagState {
+    /// If this is a signature tag, finds an upstream that last answered that the signature does not exist. During an
+    /// outage that answer is served again, like a stale copy.
+    pub(super) fn lacks_signature(&self) -> Option<&Arc<UpstreamView>> {
+        self.tag.subject()?;
+        self.upstreams.iter().find(|(view, cached)| cached.is_missing(view.upstream.epoch)).map(|(view, _)| view)
+    }
+}
+
+/// Reads the cached copies of tags.
+pub(super) struct CachedCopies {
+    pub(super) client: Arc<UpstreamClient>,
+    pub(super) metadata: Arc<MetadataCache>,
+    pub(super) manifests: Arc<Manifests>,
+    pub(super) clock: Arc<dyn Clock>,
+}
+
+impl CachedCopies {
+    /// Reads a tag's entries from the metadata, and loads the cached manifest that may be served for it.
+    pub(super) async fn read(&self, permit: &Permit, tag: &Tag) -> Arc<TagState> {
+        let upstreams = self.metadata.read_tags(permit, tag).await;
+        let mut state = TagState { tag: tag.clone(), upstreams, copy: None };
+        state.copy = self.usable_copy(permit, &state).await;
+        Arc::new(state)
+    }
+
+    /// Returns the cached copy of a tag to serve when asking the upstreams has failed.
+    ///
+    /// The copy may have been cached for another registry, while this registry prefers an unreachable upstream with a
+    /// different image of that name. So the copy is returned only if this registry has served the tag before, or if
+    /// each preferred upstream lacks the tag or may be skipped on errors. Cosign signatures are exempt from this check.
+    pub(super) async fn fallback_copy(&self, permit: &Permit, state: &TagState) -> Option<CachedCopy> {
+        let copy = self.usable_copy(permit, state).await?;
+        let was_served = state.upstreams.iter().any(|(_, cached)| cached.get(permit.registry_id()).served.is_some());
+        let may_be_passed = |(view, cached): &(Arc<UpstreamView>, CachedTag)| {
+            may_be_skipped(view)
+                || cached.get(permit.registry_id()).absence.is_some()
+                || self.has_just_missed(permit, view, &state.tag)
+        };
+        let mut higher = state.upstreams.iter().take_while(|(view, _)| view.upstream.id != copy.view.upstream.id);
+        // A cosign signature is safe from any upstream: its tag names the image by digest, and the client verifies it.
+        (was_served || state.tag.is_of_cosign() || higher.all(may_be_passed)).then_some(copy)
+    }
+
+    /// Whether the upstream has answered "not found" for the tag so recently that the answer is still cached.
+    pub(super) fn has_just_missed(&self, permit: &Permit, view: &UpstreamView, tag: &Tag) -> bool {
+        let key = RequestKey::of_tag(permit.entry(view.upstream.id, Reference::Tag(tag.clone())));
+        matches!(self.metadata.failures.get(view, &key), Some(Ok(_)))
+    }
+
+    /// Returns the cached copy of the tag that may be served now, fresh or stale. Only the copy of the first upstream
+    /// that has ever served the tag is considered. If that copy is unusable and the upstream has `on_error = "next"`,
+    /// the search continues with the next upstream.
+    pub(super) async fn usable_copy(&self, permit: &Permit, state: &TagState) -> Option<CachedCopy> {
+        for (view, cached) in &state.upstreams {
+            let Some(entry) = cached.entry() else { continue };
+            if is_usable(view, &state.tag, &entry, self.clock.now())
+                && let Some(copy) = self.load(permit, state, view, entry).await
+            {
+                return Some(copy);
+            }
+            if !may_be_skipped(view) {
+                break;
+            }
+        }
+        None
+    }
+
+    /// Pairs a tag's entry with its manifest. `None` if the manifest is not cached.
+    pub(super) async fn load(
+        &self,
+        permit: &Permit,
+        state: &TagState,
+        view: &Arc<UpstreamView>,
+        entry: TagEntry,
+    ) -> Option<CachedCopy> {
+        let manifest = match &state.copy {
+            Some(copy) if copy.view.upstream.id == view.upstream.id && copy.entry.digest == entry.digest => {
+                copy.manifest.clone()
+            }
+            _ => self.manifests.cached(permit, view, &entry.digest).await?,
+        };
+        Some(CachedCopy { view: Arc::clone(view), entry, manifest })
+    }
+
+    /// The entry of the first upstream that has the tag, if it can be served without any upstream request. `answers`
+    /// holds the last answers of the registry's upstreams, in their order.
+    pub(super) fn fresh_entry<'a>(
+        &self,
+        permit: &'a Permit,
+        tag: &Tag,
+        answers: impl Iterator<Item = TagAnswers>,
+        now: Timestamp,
+    ) -> Option<FreshEntry<'a>> {
+        let mut oldest = Duration::ZERO;
+        let mut is_recheck_due = false;
+        for (view, answers) in permit.registry().upstreams.iter().zip(answers) {
+            let (validity, _) = view.upstream.settings.lifetime(tag);
+            if let Some(absence) = absence(permit, view, &answers) {
+                let age = now.age_of(absence.asked_at)?;
+                oldest = oldest.max(age);
+                is_recheck_due |= age >= absence.pause(validity);
+                continue;
+            }
+            let entry = answers.entry?;
+            let status = self.fresh_status(view, permit.repository(), tag, &entry, now)?;
+            // A fresh entry is not enough: the earlier upstreams in the lookup order must also have answered "not
+            // found" recently. Another registry may share this upstream and keep the entry fresh, without ever asking
+            // those earlier upstreams.
+            let were_asked = oldest < validity
+                || validity.is_zero()
+                || oldest < self.client.validity(view, tag, entry.checked_at, now);
+            return were_asked.then_some(FreshEntry {
+                view,
+                entry,
+                status,
+                is_recheck_due,
+                has_route: answers.served == Some(permit.routing()),
+            });
+        }
+        None
+    }
+
+    /// The cache status with which an entry is served without a request to its upstream. `None` if the upstream has to
+    /// be asked.
+    pub(super) fn fresh_status(
+        &self,
+        view: &UpstreamView,
+        repository: &RepositoryName,
+        tag: &Tag,
+        entry: &TagEntry,
+        now: Timestamp,
+    ) -> Option<CacheStatus> {
+        let settings = &view.upstream.settings;
+        let has_new_password = settings.rotation().is_some_and(|rotation| rotation.at > entry.checked_at);
+        if entry.upstream_epoch != view.upstream.epoch || has_new_password {
+            return None;
+        }
+        // If the upstream has deleted an image of this repository since the tag was checked, the tag may have moved. It
+        // is then checked before its validity ends.
+        let deleted_at = self.metadata.failures.image_deleted_at(view, repository);
+        if deleted_at.is_some_and(|at| at >= entry.checked_at)
+            && now.since(entry.checked_at) >= DELETED_IMAGE_CHECK_EVERY
+            && !self.client.is_rate_budget_used_up(view)
+        {
+            return None;
+        }
+        // A tag that has disappeared upstream is never fresh, so every pull checks it again. The upstream's "not found"
+        // is cached separately for a few seconds.
+        if entry.gone_since.is_some() {
+            return None;
+        }
+        let (validity, stale_if_error) = view.upstream.settings.lifetime(tag);
+        match entry.freshness(now, validity, stale_if_error) {
+            Freshness::Fresh => Some(CacheStatus::Hit),
+            Freshness::Stale => {
+                let stretched = self.client.validity(view, tag, entry.checked_at, now);
+                (now.age_of(entry.checked_at)? < stretched).then_some(CacheStatus::Stretched)
+            }
+            Freshness::Expired => None,
+        }
+    }
+}

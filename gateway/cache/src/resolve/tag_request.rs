@@ -1,0 +1,240 @@
+//! Asks one upstream for a tag, with the cheapest request that gives a correct answer. Gateways coordinate, so that
+//! only one of them asks an upstream for a given tag at a time.
+
+use std::time::Duration;
+
+use roadstead_access::authorization::Permit;
+use roadstead_base::headers::cache_status::CacheStatus;
+use roadstead_proto::cache::entry::TagEntry;
+use roadstead_proto::cache::lease::TagVerdict;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::Reference;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::time::Timestamp;
+use roadstead_upstream::error::{UpstreamAnswer, UpstreamFault, UpstreamMiss};
+use roadstead_upstream::protocol::deadline::Deadline;
+use tracing::info;
+
+use super::freshness::{CachedCopies, CachedCopy, TagState, is_usable};
+use super::result::Resolved;
+use crate::fetch::error::{FetchError, upstream_fault};
+use crate::fetch::manifests::ManifestRequest;
+use crate::fetch::record::Supersedes;
+use crate::metadata_cache::RequestKey;
+
+pub(super) type TagResult = Result<UpstreamAnswer<Resolved>, FetchError>;
+
+#[derive(Clone, Copy)]
+pub(super) struct TagRequest<'a> {
+    pub(super) copies: &'a CachedCopies,
+    pub(super) permit: &'a Permit,
+    pub(super) state: &'a TagState,
+    /// The index in `state.upstreams` of the upstream to ask.
+    pub(super) position: usize,
+    /// A cached entry is used only if the upstream confirmed it after this time, even if it is still fresh.
+    pub(super) newer_than: Option<Timestamp>,
+}
+
+impl TagRequest<'_> {
+    fn key(&self) -> RequestKey {
+        let (view, _) = &self.state.upstreams[self.position];
+        RequestKey::of_tag(self.permit.entry(view.upstream.id, Reference::Tag(self.state.tag.clone())))
+    }
+
+    /// The upstream's cached answer for the tag: a fresh manifest, a recent "not found" or a recent failure. `None` if
+    /// the upstream has to be asked.
+    pub(super) async fn cached_answer(&self) -> Option<TagResult> {
+        if let Some(resolved) = self.fresh_copy().await {
+            return Some(Ok(UpstreamAnswer::Here(resolved)));
+        }
+        let (view, _) = &self.state.upstreams[self.position];
+        match self.copies.metadata.failures.get(view, &self.key())? {
+            Ok(miss) => Some(Ok(UpstreamAnswer::NotHere(miss))),
+            // The upstream has recently failed for this tag. That failure is returned without a new request if the pull
+            // can fall back on a stale copy, or if the upstream denied access. Otherwise the upstream is asked again,
+            // because that is the pull's only chance to succeed.
+            Err(fault) => (self.state.copy.is_some() || matches!(fault, UpstreamFault::Denied(_)))
+                .then(|| Err(upstream_fault(view, fault))),
+        }
+    }
+
+    /// The cached copy from this upstream, if it is fresh enough. Another registry or gateway may have fetched it.
+    pub(super) async fn fresh_copy(&self) -> Option<Resolved> {
+        let (view, cached) = &self.state.upstreams[self.position];
+        let now = self.copies.clock.now();
+        let entry = cached.entry().filter(|entry| Some(entry.checked_at) > self.newer_than)?;
+        // Do not use this upstream's copy if a higher-priority upstream, which is failing now, has confirmed the tag
+        // more recently. The image of that upstream may be newer.
+        let mut higher = self.state.upstreams[..self.position].iter().filter_map(|(_, higher)| higher.entry());
+        if higher.any(|higher| higher.checked_at > entry.checked_at) {
+            return None;
+        }
+        let status = self.copies.fresh_status(view, self.permit.repository(), &self.state.tag, &entry, now)?;
+        Some(self.copies.load(self.permit, self.state, view, entry).await?.resolved(status, now))
+    }
+
+    /// Asks the upstream, unless its answer is cached.
+    pub(super) async fn ask(&self, deadline: &Deadline) -> TagResult {
+        if let Some(answer) = self.cached_answer().await {
+            return answer;
+        }
+        // The HTTP requests to the upstream enforce `deadline` themselves. This slightly longer timeout also covers
+        // waiting for another gateway, the metadata or the store.
+        let answer = deadline.with_margin().limit(self.send(deadline)).await.unwrap_or(Err(FetchError::Elsewhere));
+        let failures = &self.copies.metadata.failures;
+        let (view, _) = &self.state.upstreams[self.position];
+        match &answer {
+            Ok(UpstreamAnswer::NotHere(miss)) => failures.insert(view, self.key(), Ok(*miss)),
+            Err(FetchError::Upstream { fault, .. }) if fault.applies_to_others() => {
+                failures.insert(view, self.key(), Err(fault.clone()));
+            }
+            _ => {}
+        }
+        answer
+    }
+
+    async fn send(&self, deadline: &Deadline) -> TagResult {
+        let Self { copies: CachedCopies { metadata, manifests, .. }, permit, state, position, .. } = *self;
+        let upstream @ (view, cached) = &state.upstreams[position];
+        let mut request = manifests.request(permit, view, Reference::Tag(state.tag.clone()), deadline).await?;
+        // Read the tag from the metadata again before asking the upstream, because another gateway may just have
+        // refreshed it.
+        if request.is_coordinated()
+            && metadata.read_tag(upstream, permit.repository(), &state.tag, Consistency::Linearizable).await.is_ok()
+            && let Some(resolved) = self.fresh_copy().await
+        {
+            return Ok(UpstreamAnswer::Here(Resolved { status: CacheStatus::Collapsed, age: None, ..resolved }));
+        }
+        // Registries count GETs of manifests against their rate limits, so a HEAD is sent first if it may avoid the
+        // GET. It may do so if the tag has a cached copy, or if the tag could point to another cached manifest of the
+        // repository.
+        let may_be_cached = metadata.has_manifests(view, permit.repository()) && state.tag.subject().is_none();
+        let answer = if state.copy.is_some() || may_be_cached {
+            self.head_or_get(&mut request).await
+        } else {
+            self.get(&mut request).await
+        };
+        match &answer {
+            Ok(UpstreamAnswer::NotHere(_)) if self.is_first_missing_signature().await && request.may_add_entry() => {
+                cached.set_entry(TagEntry::missing(view.upstream.epoch));
+                request.record(TagVerdict::NotHere { forbidden: false, registry: None });
+            }
+            Ok(UpstreamAnswer::NotHere(miss)) => self.record_missing(&mut request, *miss == UpstreamMiss::Forbidden),
+            Err(error) if error.denial().is_some() && !error.is_loop() => self.record_missing(&mut request, true),
+            _ => {}
+        }
+        answer
+    }
+
+    async fn head_or_get(&self, request: &mut ManifestRequest<'_>) -> TagResult {
+        let (view, cached) = &self.state.upstreams[self.position];
+        let head = match request.head().await {
+            Ok(UpstreamAnswer::Here(head)) => head,
+            Ok(UpstreamAnswer::NotHere(miss)) => return Ok(UpstreamAnswer::NotHere(miss)),
+            // Some upstreams do not support HEAD. Without a cached copy, the HEAD was only meant to avoid a GET, so the
+            // GET is sent now.
+            Err(error) if self.state.copy.is_none() && error.is_fault() && !error.is_temporary() => {
+                return self.get(request).await;
+            }
+            Err(error) => return Err(error),
+        };
+        if let Some(digest) = head.digest
+            && let Some(copy) = self.copies.load(self.permit, self.state, view, self.entry(digest)).await
+        {
+            let is_same = cached.entry().is_some_and(|entry| entry.digest == digest);
+            if self.supersedes() == Supersedes::Answer || request.may_add_entry() {
+                request.record(self.verdict(digest, head.etag));
+            }
+            let status = if is_same { CacheStatus::Revalidated } else { CacheStatus::KnownDigest };
+            return Ok(UpstreamAnswer::Here(self.keep(copy, status)));
+        }
+        self.get(request).await
+    }
+
+    pub(super) async fn get(&self, request: &mut ManifestRequest<'_>) -> TagResult {
+        let (view, _) = &self.state.upstreams[self.position];
+        let answer =
+            request.get(|fetched| Some(self.verdict(fetched.digest, fetched.etag.clone())), self.supersedes()).await?;
+        Ok(answer.map(|manifest| {
+            self.keep(
+                CachedCopy { view: view.clone(), entry: self.entry(manifest.digest), manifest },
+                CacheStatus::Miss,
+            )
+        }))
+    }
+
+    fn supersedes(&self) -> Supersedes {
+        let is_recorded = self.state.upstreams.iter().any(|(_, cached)| cached.is_recorded());
+        if is_recorded { Supersedes::Answer } else { Supersedes::Nothing }
+    }
+
+    /// Caches in memory a tag that the upstream has just confirmed, without waiting for the write to the metadata.
+    fn keep(&self, copy: CachedCopy, status: CacheStatus) -> Resolved {
+        let (_, cached) = &self.state.upstreams[self.position];
+        cached.set_entry(copy.entry.clone());
+        // Notes in memory that the registry serves the tag from this upstream. The metadata learns this when the
+        // upstream's answer is written to it.
+        if !self.permit.registry().is_narrowed {
+            cached.set_served(&self.permit.registry().registry);
+        }
+        self.copies.metadata.failures.forget_tag(&self.key().entry);
+        copy.resolved(status, self.copies.clock.now())
+    }
+
+    fn entry(&self, digest: Digest) -> TagEntry {
+        let (view, cached) = &self.state.upstreams[self.position];
+        TagEntry::confirmed(cached.entry().as_ref(), digest, view.upstream.epoch, self.copies.clock.now())
+    }
+
+    fn verdict(&self, digest: Digest, upstream_etag: Option<String>) -> TagVerdict {
+        let higher = &self.state.upstreams[..self.position];
+        TagVerdict::Names {
+            digest,
+            upstream_etag,
+            registry: (!self.permit.registry().is_narrowed).then_some(self.permit.registry_id()),
+            not_here: higher.iter().map(|(view, _)| view.upstream.id).collect(),
+            routing: self.permit.routing(),
+            age: Duration::ZERO,
+            group: self.permit.group(),
+        }
+    }
+
+    /// Whether "this signature tag does not exist" still has to be written to the metadata. That is done only if the
+    /// signed image is cached from this upstream, so that requests for invented digests take no space.
+    async fn is_first_missing_signature(&self) -> bool {
+        let (view, cached) = &self.state.upstreams[self.position];
+        let Some(subject) = self.state.tag.subject() else { return false };
+        cached.entry().is_none()
+            && !cached.is_missing(view.upstream.epoch)
+            && self.copies.manifests.cached(self.permit, view, &subject).await.is_some()
+    }
+
+    /// Records that the upstream no longer serves a tag that is cached. `forbidden` means that the upstream denies
+    /// access to it.
+    fn record_missing(&self, request: &mut ManifestRequest<'_>, forbidden: bool) {
+        let (view, cached) = &self.state.upstreams[self.position];
+        let now = self.copies.clock.now();
+        // A denial of access is recorded even if the cached copy has already expired. Without the record, an admin who
+        // later extends the validity of tags would make the forbidden image available again.
+        let is_new_refusal = |entry: &TagEntry| {
+            forbidden && entry.upstream_epoch == view.upstream.epoch && entry.gone_since != Some(Timestamp(0))
+        };
+        let Some(mut entry) =
+            cached.entry().filter(|entry| is_usable(view, &self.state.tag, entry, now) || is_new_refusal(entry))
+        else {
+            return;
+        };
+        // If the upstream denies access, the tag is marked as gone since time zero, so that its cached copy is never
+        // served as stale.
+        entry.gone_since =
+            if forbidden { Some(Timestamp(0)) } else { Some(entry.gone_since.map_or(now, |since| since.min(now))) };
+        if !is_usable(view, &self.state.tag, &entry, now) {
+            info!(
+                repository = %self.permit.repository(), tag = %self.state.tag, upstream = %view.label, forbidden,
+                "the upstream no longer delivers a tag; its cached copy is no longer served"
+            );
+        }
+        cached.set_entry(entry);
+        request.record(TagVerdict::NotHere { forbidden, registry: None });
+    }
+}

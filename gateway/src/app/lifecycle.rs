@@ -1,0 +1,205 @@
+//! A gateway: its listeners, its background tasks and the order of its shutdown.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use roadstead_proto::limits;
+use roadstead_rpc::pb::peer::v1::peer_server::PeerServer;
+use roadstead_rpc::{Connection, Guard, listen};
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
+use tonic::transport::server::TcpIncoming;
+use tracing::{error, info, warn};
+
+use super::background_tasks;
+use super::components::{Components, StartError};
+use super::provider_sign_in::ProviderSignIn;
+use super::public_handler::PublicHandler;
+use super::services::{Services, TaskInputs};
+use super::web_interface::Backend;
+use super::web_sessions::WebSessions;
+use crate::health;
+use roadstead_access::authentication::challenge::PublicUrl;
+use roadstead_base::config::Config;
+use roadstead_base::headers::client_address::TrustedProxies;
+use roadstead_base::http_server::{self, Listener, ListenerTransport, RequestHandler, ServerCertificate};
+use roadstead_base::metrics::Running;
+use roadstead_cache::fetch::peer_service::PeerService;
+use roadstead_upkeep::store_space::OwnerError;
+
+pub struct Gateway {
+    services: Services,
+    task_inputs: TaskInputs,
+    public: PublicHandler,
+    certificate: Option<ServerCertificate>,
+    /// The peer listener. Other gateways connect to it to stream this gateway's running blob downloads.
+    peers: Option<Incoming>,
+}
+
+type Incoming = BoxStream<'static, io::Result<Box<dyn Connection>>>;
+
+/// At start-up, the gateway checks whether the object store belongs to another cluster. It waits this long for the
+/// result. The check is repeated in the background.
+const OWNER_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Gateway {
+    /// Creates a gateway and loads its configuration from the metadata. Sends no request to an upstream.
+    pub fn start(config: Config, components: Components) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            let certificate = components.certificate.clone();
+            let (services, task_inputs) = Services::load(config, components).await?;
+            let public = PublicHandler::new(&services);
+            Ok(Self { services, task_inputs, public, certificate, peers: None })
+        })
+    }
+
+    /// Checks before the first pull whether the object store belongs to another cluster. Returns the warning if it does.
+    pub async fn check_owner(&self) -> Option<String> {
+        let checked = tokio::time::timeout(OWNER_CHECK_TIMEOUT, self.services.scrubber.owner.check()).await.ok()?;
+        checked.err().filter(|error| matches!(error, OwnerError::Other { .. })).map(|error| error.to_string())
+    }
+
+    /// Serves a web interface below `/ui` of the public listener.
+    #[must_use]
+    pub fn with_web_interface<H: RequestHandler>(mut self, create: impl FnOnce(Backend) -> H) -> Self {
+        let Services { config, fetch, keyring, meta, audit, .. } = &self.services;
+        self.public.pages = Some(Box::new(create(Backend {
+            api: Arc::new(self.public.api.clone()),
+            keyring: Arc::clone(keyring),
+            sessions: WebSessions { meta: Arc::clone(meta), audit: Arc::clone(audit), clock: Arc::clone(&fetch.clock) },
+            provider: ProviderSignIn::of(&self.services),
+            public_url: PublicUrl::new(config.public_url.clone()),
+            clock: Arc::clone(&fetch.clock),
+        })));
+        self
+    }
+
+    /// Accepts other gateways on this listener, so that they can stream the blobs that this gateway is downloading.
+    #[must_use]
+    pub fn with_peers(self, listener: TcpListener) -> Self {
+        self.with_peers_through(TcpIncoming::from(listener).with_nodelay(Some(true)))
+    }
+
+    /// Accepts other gateways from a stream of connections of any type, such as those of a simulated network.
+    #[must_use]
+    pub fn with_peers_through<IO: Connection>(
+        mut self,
+        incoming: impl Stream<Item = io::Result<IO>> + Send + 'static,
+    ) -> Self {
+        self.peers = Some(incoming.map_ok(|io| Box::new(io) as Box<dyn Connection>).boxed());
+        self
+    }
+
+    /// Serves the public and the admin listener until `stop` is cancelled, and then shuts down gracefully. `/readyz`
+    /// fails first, and after the drain delay no new connections are accepted. Running responses and downloads may
+    /// finish within the drain timeout. Finally the gateway deregisters from the cluster.
+    pub fn serve(
+        self,
+        listener: impl Listener,
+        admin: impl Listener,
+        stop: CancellationToken,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(self.serve_all(Box::new(listener), Box::new(admin), stop))
+    }
+
+    async fn serve_all(self, listener: Box<dyn Listener>, admin: Box<dyn Listener>, stop: CancellationToken) {
+        let Self { services, task_inputs, public, certificate, peers } = self;
+        let Services { config, fetch, health, blobs, .. } = &services;
+
+        // Start the background tasks, the peer listener and the admin listener. They keep running after the public
+        // listener has closed.
+        let background_stop = CancellationToken::new();
+        let background_tasks =
+            background_tasks::start(&services, task_inputs, Arc::clone(&public.puller.lister), &background_stop);
+        let peers_stop = CancellationToken::new();
+        let peers = peers.map(|incoming| serve_peers(&services, incoming, peers_stop.clone()));
+        let admin_stop = CancellationToken::new();
+        let admin = tokio::spawn(http_server::serve(
+            admin,
+            ListenerTransport { certificate: certificate.clone(), proxies: None },
+            Arc::new(health::AdminHandler::new(health)),
+            Running::default(),
+            admin_stop.clone(),
+            limits::CONNECTION_IDLE,
+        ));
+
+        // Serve clients until `stop` is cancelled and the graceful shutdown has ended.
+        let closed = CancellationToken::new();
+        let prefetcher = public.puller.manifests.prefetcher.clone();
+        let drain = async {
+            stop.cancelled().await;
+            info!(delay = ?config.drain_delay, timeout = ?config.drain_timeout, "draining");
+            health.drain();
+            // Prefetching stops first: a drain must not begin downloads that no client has requested.
+            if let Some(prefetcher) = &prefetcher {
+                prefetcher.stop();
+            }
+            tokio::time::sleep(config.drain_delay).await;
+            let deadline = Instant::now() + config.drain_timeout;
+            services.stories.connections_close_at(deadline);
+            closed.cancel();
+            blobs.downloads.drain();
+            deadline
+        };
+        let transport = ListenerTransport { certificate, proxies: TrustedProxies::of(&config.trusted_proxies) };
+        let requests = fetch.metrics.requests.clone();
+        let served =
+            http_server::serve(listener, transport, Arc::new(public), requests, closed.clone(), config.drain_timeout);
+        let ((), deadline) = tokio::join!(served, drain);
+
+        // Wait for the running downloads to end, and only then close the listener for other gateways. Those gateways
+        // stream the downloads through that listener, and are also told through it when they should take a download
+        // over.
+        fetch.tasks.close();
+        if tokio::time::timeout_at(deadline, fetch.tasks.wait()).await.is_err() {
+            warn!("downloads are still running at the end of the drain timeout: they are aborted");
+            blobs.downloads.abort();
+        }
+        peers_stop.cancel();
+        if let Some(peers) = peers
+            && tokio::time::timeout_at(deadline.max(Instant::now() + limits::LAST_REQUEST_TIMEOUT), peers)
+                .await
+                .is_err()
+        {
+            warn!(
+                "other gateways still follow downloads of this one at the end of the drain timeout: their connections are closed"
+            );
+        }
+
+        // Stop the background tasks, which deregisters the gateway from the cluster. The admin listener stops last, so
+        // that health probes are answered until the end.
+        background_stop.cancel();
+        background_tasks.close();
+        background_tasks.wait().await;
+        admin_stop.cancel();
+        if admin.await.is_err() {
+            warn!("the task of the admin listener failed");
+        }
+    }
+}
+
+/// Starts the gRPC server from which other gateways stream this gateway's running downloads. It runs until `stop` is
+/// cancelled.
+fn serve_peers(services: &Services, incoming: Incoming, stop: CancellationToken) -> JoinHandle<()> {
+    let identity = services.fetch.dialer.identity();
+    let service = PeerService {
+        downloads: Arc::clone(&services.blobs.downloads),
+        session: Arc::clone(&services.fetch.session),
+        tasks: services.fetch.tasks.clone(),
+        guard: Guard::of(identity),
+    };
+    let incoming = listen::accept(incoming, identity.cloned(), CancellationToken::new());
+    let routes = Routes::new(PeerServer::new(service));
+    tokio::spawn(async move {
+        if let Err(error) = listen::serve(routes, incoming, Box::pin(stop.cancelled_owned())).await {
+            error!(%error, "the peer listener failed: other gateways cannot follow the downloads of this one");
+        }
+    })
+}

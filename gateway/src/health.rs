@@ -1,0 +1,170 @@
+//! `/livez`: the process responds. `/readyz`: the gateway accepts traffic. `/metrics`: Prometheus metrics.
+//!
+//! Readiness does not depend on the metadata, the object store or an upstream. Otherwise all gateways would leave the load balancer
+//! at once when one of those fails, and nothing would be served at all.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use axum::Router;
+use axum::extract::State;
+use axum::response::Response;
+use axum::routing::get;
+use http::StatusCode;
+use roadstead_base::http_server::{IncomingRequest, RequestHandler};
+use roadstead_base::telemetry::Telemetry;
+use roadstead_cache::cluster::clock_check::ClockCheck;
+use roadstead_cache::cluster::session::Session;
+use roadstead_cache::stored_objects::StoredObjects;
+use roadstead_rpc::Identity;
+use roadstead_storage::blob::BlobStore;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+/// How long the result of a health check of the object store is reused. Each check writes an object, and anyone can
+/// call `/readyz` without a token.
+const PROBED_EVERY: Duration = Duration::from_secs(2);
+/// How long `/readyz` waits for the object store. Load balancers give up after a few seconds.
+const HEALTH_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The health of this gateway.
+///
+/// The gateway is ready until it drains or its certificate has expired, whatever the state of its dependencies. Without
+/// object store, metadata or upstreams it still serves what it can, and an outage of one of them would remove all
+/// gateways from the load balancer at once. The response text lists the dependencies that are unavailable.
+pub struct Health {
+    draining: CancellationToken,
+    store: Arc<dyn BlobStore>,
+    objects: Arc<StoredObjects>,
+    /// When the object store was last probed, and the problem that the probe found, if any.
+    probed: Mutex<Option<(Instant, Option<&'static str>)>>,
+    session: Arc<Session>,
+    telemetry: Telemetry,
+    /// The certificates with which this gateway authenticates to the metadata nodes and to other gateways.
+    identity: Option<Identity>,
+    clock_check: Arc<ClockCheck>,
+}
+
+impl Health {
+    pub fn new(
+        store: Arc<dyn BlobStore>,
+        objects: Arc<StoredObjects>,
+        session: Arc<Session>,
+        telemetry: Telemetry,
+        identity: Option<Identity>,
+        clock_check: Arc<ClockCheck>,
+    ) -> Self {
+        Self {
+            draining: CancellationToken::new(),
+            store,
+            objects,
+            probed: Mutex::default(),
+            session,
+            telemetry,
+            identity,
+            clock_check,
+        }
+    }
+
+    /// Whether this gateway is locked out of the cluster: it cannot reach the metadata nodes, and its cluster
+    /// certificate has expired. Unlike an outage, this lasts until the certificate is replaced.
+    fn is_expelled(&self) -> bool {
+        self.session.is_unavailable()
+            && self.identity.as_ref().is_some_and(|identity| identity.expires_at() <= self.clock_check.clock.now())
+    }
+
+    /// Makes `/readyz` fail, so that load balancers choose another gateway.
+    pub fn drain(&self) {
+        self.draining.cancel();
+    }
+
+    /// A token that is cancelled when the graceful shutdown begins ([`Health::drain`]).
+    pub fn draining(&self) -> &CancellationToken {
+        &self.draining
+    }
+
+    /// Probes the object store, unless that was done recently. Concurrent requests wait for the same probe.
+    async fn store_problem(&self) -> Option<&'static str> {
+        let mut probed = self.probed.lock().await;
+        if let Some((at, problem)) = *probed
+            && at.elapsed() < PROBED_EVERY
+        {
+            return problem;
+        }
+        // The time is recorded before the probe runs, because a client that disconnects cancels the probe. The next
+        // request must not start another probe at once.
+        *probed = Some((Instant::now(), probed.and_then(|(_, problem)| problem)));
+        let problem = match tokio::time::timeout(HEALTH_PROBE_TIMEOUT, self.store.probe()).await {
+            Ok(Ok(())) => None,
+            Ok(Err(error)) => {
+                warn!(error = &error as &dyn std::error::Error, "the object store is not usable");
+                Some("the object store is not usable (the log has the reason): new content is served, but not cached")
+            }
+            Err(_) => Some("the object store does not answer: new content is served, but not cached"),
+        };
+        *probed = Some((Instant::now(), problem));
+        problem
+    }
+
+    /// A description of each dependency that is unavailable.
+    async fn problems(&self) -> Vec<&'static str> {
+        let mut problems = Vec::from_iter(self.store_problem().await);
+        if self.objects.has_other_owner() {
+            problems.push(roadstead_api::OTHER_OWNER);
+        }
+        if self.session.is_unavailable() {
+            problems.push("the metadata takes no writes: pulls continue, and are recorded later");
+        }
+        if !self.clock_check.wrong_clocks().is_empty() {
+            problems.push("a clock differs from those of other machines (the log says which): set it");
+        }
+        problems
+    }
+}
+
+async fn livez() -> &'static str {
+    "alive\n"
+}
+
+async fn readyz(State(health): State<Arc<Health>>) -> Result<String, (StatusCode, &'static str)> {
+    if health.draining.is_cancelled() {
+        return Err((StatusCode::SERVICE_UNAVAILABLE, "not ready: draining\n"));
+    }
+    if health.is_expelled() {
+        let reason =
+            "not ready: the certificate for the cluster has expired: replace the files of --cluster-certificate\n";
+        return Err((StatusCode::SERVICE_UNAVAILABLE, reason));
+    }
+    let problems = health.problems().await;
+    Ok(problems.iter().fold("ready\n".to_owned(), |text, problem| format!("{text}{problem}\n")))
+}
+
+/// The routes `/livez` and `/readyz`, which the public and the admin listener both serve.
+pub fn probes(health: Arc<Health>) -> Router {
+    Router::new().route("/livez", get(livez)).route("/readyz", get(readyz)).with_state(health)
+}
+
+/// Answers requests on the admin listener.
+pub struct AdminHandler {
+    probes: Router,
+    telemetry: Telemetry,
+}
+
+impl AdminHandler {
+    pub fn new(health: &Arc<Health>) -> Self {
+        Self { probes: probes(Arc::clone(health)), telemetry: health.telemetry.clone() }
+    }
+}
+
+#[async_trait]
+impl RequestHandler for AdminHandler {
+    async fn answer(&self, request: IncomingRequest) -> Response {
+        match request.head.uri.path() {
+            "/metrics" => self.telemetry.respond(&request.head, request.client),
+            _ => self.probes.answer(request).await,
+        }
+    }
+}

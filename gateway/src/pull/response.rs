@@ -1,0 +1,120 @@
+//! The parts of a request that handlers need, and the response that they return.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use axum::response::Response;
+use http::HeaderValue;
+use http::header::AUTHORIZATION;
+use http::request::Parts;
+use roadstead_access::authentication::credential_kind::CredentialKind;
+use roadstead_access::authentication::credentials::Presented;
+use roadstead_access::authorization::{Candidate, Candidates, Replaced, RuleRefusal};
+use roadstead_base::headers::cache_status::CacheStatus;
+use roadstead_base::http_server::{Authorized, IncomingRequest};
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::rule::Notice;
+use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_records::audit::record::AuditedPull;
+
+use super::route::with_reference;
+
+/// The parts of a request that handlers need: all but its body.
+#[derive(Debug, Clone, Copy)]
+pub struct RequestHead<'a> {
+    pub(super) head: &'a Parts,
+    /// The request ID, which appears in all log lines for this request.
+    pub(super) id: &'a HeaderValue,
+    pub(super) client: IpAddr,
+    pub(super) authorized: &'a Authorized,
+}
+
+impl RequestHead<'_> {
+    /// Whether the request's credentials are a JWT. A refused JWT does not count as a failed sign-in, because clients
+    /// normally keep using one until it has expired and is refused.
+    pub(super) fn has_jwt(&self) -> bool {
+        let credentials = self.head.headers.get(AUTHORIZATION).and_then(|value| Presented::parse(value.to_str().ok()?));
+        credentials.is_some_and(|credentials| CredentialKind::of(credentials.secret().expose()) == CredentialKind::Jwt)
+    }
+}
+
+impl<'a> From<&'a IncomingRequest> for RequestHead<'a> {
+    fn from(request: &'a IncomingRequest) -> Self {
+        let IncomingRequest { head, id, client, authorized, .. } = request;
+        Self { head, id, client: *client, authorized }
+    }
+}
+
+/// The cache status of a response without content from the cache or an upstream.
+pub(super) const NO_CONTENT: &str = "none";
+
+/// A response, together with the details that the audit log and the metrics record about it.
+pub(super) struct PullResponse {
+    pub(super) response: Response,
+    pub(super) cache: &'static str,
+    /// The upstream that the content came from.
+    pub(super) upstream: Option<UpstreamId>,
+    pub(super) is_image: bool,
+    /// Why the pull failed.
+    pub(super) cause: Option<String>,
+    pub(super) refusal: Option<Box<RuleRefusal>>,
+    /// The text of the response's `Warning` header.
+    pub(super) warning: Option<Notice>,
+    /// For a redirect to the object store, the number of bytes that the client will read there. Otherwise 0.
+    pub(super) redirected_bytes: u64,
+    pub(super) other_image: Option<OtherImage>,
+}
+
+impl PullResponse {
+    pub(super) fn new(response: Response, status: CacheStatus, upstream: Option<UpstreamId>) -> Self {
+        Self { cache: status.label(), upstream, ..Self::without_content(response) }
+    }
+
+    pub(super) fn without_content(response: Response) -> Self {
+        Self {
+            response,
+            cache: NO_CONTENT,
+            upstream: None,
+            is_image: false,
+            cause: None,
+            refusal: None,
+            warning: None,
+            redirected_bytes: 0,
+            other_image: None,
+        }
+    }
+}
+
+/// The image that was served in place of the requested one: a rule's replacement, or the official image
+/// `library/<name>`.
+pub(super) struct OtherImage {
+    repository: RepositoryName,
+    reference: Option<Reference>,
+    pub(super) replaced: Option<Arc<Replaced>>,
+    /// The full name, if the pull has failed.
+    pub(super) name: Option<String>,
+}
+
+impl OtherImage {
+    /// Describes `candidate`, unless it is the name as the client wrote it.
+    pub(super) fn of(candidates: &Candidates, candidate: &Candidate) -> Option<Self> {
+        let repository = candidate.permit.repository();
+        (candidate.replaced.is_some() || *repository != candidates.request.repository).then(|| Self {
+            repository: repository.clone(),
+            reference: candidate.reference.clone(),
+            replaced: candidate.replaced.clone(),
+            name: None,
+        })
+    }
+
+    /// Rewrites the audit record to name the served image. If a rule replaced the image, the record also keeps the
+    /// requested name.
+    pub(super) fn rename(self, pull: &mut AuditedPull) {
+        pull.requested = self.replaced.map(|by| with_reference(&by.original, Some(&pull.reference)).into());
+        pull.repository = self.repository;
+        pull.name = self.name;
+        if let Some(reference) = self.reference {
+            pull.reference = reference;
+        }
+    }
+}

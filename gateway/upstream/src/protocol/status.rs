@@ -1,0 +1,318 @@
+//! Classifies the response from a repository, from `/v2/` or from a token endpoint as found, not found, refused or
+//! failed.
+//!
+//! A miss ("not here") makes the lookup continue with the next upstream, which may have another image of the same name.
+//! So a response counts as a miss only if the registry itself sent it. A proxy, a firewall or a server in maintenance
+//! sends the same statuses.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use http::header::{CONTENT_TYPE, DATE, HeaderName, RETRY_AFTER};
+use http::{HeaderMap, HeaderValue, StatusCode};
+use roadstead_base::headers::content_headers::{API_VERSION, DOCKER_CONTENT_DIGEST};
+use roadstead_base::http_exchange::HttpResponse;
+use roadstead_base::limits::buffer_memory::Buffer;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::limits;
+use roadstead_proto::time::Timestamp;
+use serde_json::Value;
+
+use super::challenge::{self, Challenge};
+use super::deadline::Deadline;
+use super::headers::header;
+use super::response_body::read_body;
+use crate::error::{Result, UpstreamDenial, UpstreamFault, UpstreamMiss};
+
+/// Most bytes that are read of an error body.
+const UPSTREAM_ERROR_BODY_MAX_BYTES: u64 = 64 * 1024;
+/// The error codes with which a registry says that it does not have something.
+const UNKNOWN: [&str; 4] = ["NAME_UNKNOWN", "MANIFEST_UNKNOWN", "BLOB_UNKNOWN", "NOT_FOUND"];
+/// If a name is invalid at a registry, the registry answers 400 with one of these error codes.
+const IMPOSSIBLE: [&str; 3] = ["NAME_INVALID", "TAG_INVALID", "DIGEST_INVALID"];
+/// The error codes with which a registry denies access to a repository.
+const NO_ACCESS: [&str; 4] = ["DENIED", "UNAUTHORIZED", "FORBIDDEN", "NAME_INVALID"];
+
+/// An upstream response without the requested content or token, such as an error or an authentication challenge.
+pub(crate) struct StatusResponse {
+    pub(crate) status: StatusCode,
+    pub(crate) challenge: Option<Challenge>,
+    retry_after: Option<Duration>,
+    has_api_version: bool,
+    body: ErrorBody,
+}
+
+impl StatusResponse {
+    /// Reads a response. Its body counts as empty if it arrives too slowly. `sent` is the `Authorization` of its request.
+    pub(crate) async fn read(
+        response: HttpResponse,
+        sent: Option<&HeaderValue>,
+        buffer: Buffer,
+        deadline: &Deadline,
+        now: Timestamp,
+    ) -> Self {
+        let status = response.status;
+        let headers = response.headers.clone();
+        let mut bytes = None;
+        if is_refusal(status) || matches!(status.as_u16(), 200..=299 | 400 | 508) {
+            let body = read_body(response, buffer, UPSTREAM_ERROR_BODY_MAX_BYTES, "error");
+            bytes = deadline.limit(body).await.flatten().ok();
+        }
+        let content_type = header(&headers, &CONTENT_TYPE).unwrap_or_default();
+        let mut body = ErrorBody::of(&bytes.unwrap_or_default(), content_type);
+        // The error text is logged and shown to clients, so it is dropped if it quotes the credentials. Masking them
+        // would not be safe: if the password is a word of a well-known message, the masked spot gives it away.
+        let has_secret = |text: &str| sent.is_some_and(|sent| repeats_credentials(text, sent));
+        if body.codes.first().is_some_and(|code| has_secret(code)) {
+            body.codes.clear();
+        }
+        if has_secret(&body.message) {
+            body.message.clear();
+        }
+        let challenge = challenge::choose(&headers);
+        let retry_after = retry_after(&headers, now);
+        Self { status, challenge, retry_after, has_api_version: headers.contains_key(API_VERSION.0), body }
+    }
+
+    /// Classifies the error response to a manifest, blob or list request as "not found or no access" (`Ok`) or as a
+    /// failure (`Err`). This assumes that [the registry sent it](Self::is_from_registry) and that the password is
+    /// right. `signed_in` says whether the request used the stored credentials.
+    pub(crate) fn of_repository(&self, signed_in: bool) -> Result<UpstreamMiss> {
+        match (self.status, &self.challenge) {
+            // An outdated token was already replaced before this point, so the registry has rejected a new one. That is
+            // a failure of the upstream, and says nothing about whether the repository exists.
+            (_, Some(challenge)) if challenge.is_invalid_token() => Err(self.fault()),
+            _ if self.body.is_page => Err(self.fault()),
+            _ if self.is_impossible_name() => Ok(UpstreamMiss::NotFound),
+            (StatusCode::UNAUTHORIZED, Some(_)) => Ok(UpstreamMiss::Denied),
+            (StatusCode::NOT_FOUND, _) if self.retry_after.is_none() => Ok(UpstreamMiss::NotFound),
+            (StatusCode::FORBIDDEN, _) if signed_in && self.has_code(&["DENIED"]) => Ok(UpstreamMiss::Forbidden),
+            _ if self.may_refuse_password() && self.has_code(&["DENIED"]) => Ok(UpstreamMiss::Denied),
+            _ => Err(self.fault()),
+        }
+    }
+
+    /// Classifies the error response of a token endpoint as "not found or no access" (`Ok`) or as a failure (`Err`).
+    /// This assumes that the password is right.
+    pub(crate) fn of_token_endpoint(&self, signed_in: bool) -> Result<UpstreamMiss> {
+        match self.status {
+            _ if self.is_impossible_name() => Ok(UpstreamMiss::NotFound),
+            StatusCode::NOT_FOUND if self.has_code(&["NAME_UNKNOWN"]) => Ok(UpstreamMiss::NotFound),
+            _ if !self.has_code(&NO_ACCESS) && !self.has_code(&UNKNOWN) => Err(self.fault()),
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if !signed_in => Ok(UpstreamMiss::TokenDenied),
+            StatusCode::UNAUTHORIZED => Ok(UpstreamMiss::Denied),
+            StatusCode::FORBIDDEN => Ok(UpstreamMiss::Forbidden),
+            _ => Err(self.fault()),
+        }
+    }
+
+    /// Classifies the response to a request for `/v2/`. `Ok` means that a registry has answered, and holds its
+    /// challenge if it sent one.
+    pub(crate) fn of_root(self, sent_password: bool) -> Result<Option<Challenge>> {
+        match (self.status, &self.challenge) {
+            (StatusCode::UNAUTHORIZED, Some(Challenge::Bearer { .. })) => Ok(self.challenge),
+            _ if sent_password && self.may_refuse_password() => Err(UpstreamFault::CredentialsRefused(self.status)),
+            (StatusCode::UNAUTHORIZED, Some(_)) => Ok(self.challenge),
+            // A 412 or 451 for `/v2/` is an ordinary fault and not a policy denial, because the request names no image.
+            _ if !self.status.is_success() => Err(UpstreamFault::of_status(self.status, self.retry_after)),
+            _ if self.body.is_page && !self.has_api_version => Err(web_page()),
+            _ => Ok(None),
+        }
+    }
+
+    /// Whether this error response evidently comes from the registry, and not from a proxy or firewall. If not, the
+    /// caller must confirm with a request for `/v2/` that the registry is up.
+    pub(crate) fn is_from_registry(&self) -> bool {
+        match self.status {
+            StatusCode::NOT_FOUND => !self.body.is_page && (self.has_api_version || self.has_code(&UNKNOWN)),
+            status => self.is_impossible_name() || (status == StatusCode::UNAUTHORIZED && self.challenge.is_some()),
+        }
+    }
+
+    /// Whether a wrong password may be the cause: a 401 or 403, unless it is an HTML page without a challenge.
+    pub(crate) fn may_refuse_password(&self) -> bool {
+        matches!(self.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+            && (!self.body.is_page || self.challenge.is_some())
+    }
+
+    pub(crate) fn is_page(&self) -> bool {
+        self.body.is_page
+    }
+
+    /// Whether the registry says that the name cannot exist there. For example, Artifact Registry requires three
+    /// segments and Harbor two. Harbor has no error code for this, so its message is matched.
+    fn is_impossible_name(&self) -> bool {
+        let is_of_harbor = self.body.is_of_api && self.body.message.contains("invalid repository name");
+        self.status == StatusCode::BAD_REQUEST
+            && (self.has_code(&IMPOSSIBLE) || self.has_code(&UNKNOWN) || is_of_harbor)
+    }
+
+    fn has_code(&self, codes: &[&str]) -> bool {
+        self.body.is_of_api && self.body.codes.iter().any(|code| codes.contains(&code.as_str()))
+    }
+
+    /// Converts the response to an error. An explicit refusal, such as by a policy, keeps the upstream's code and
+    /// message, which are sanitised for clients and logs.
+    pub(crate) fn fault(&self) -> UpstreamFault {
+        const CODE_MAX: usize = 64;
+        const MESSAGE_MAX: usize = 500;
+        let status = match self.status {
+            StatusCode::LOOP_DETECTED => self.status,
+            status if is_policy_denial(status) => StatusCode::FORBIDDEN,
+            status => return UpstreamFault::of_status(status, self.retry_after),
+        };
+        let is_code = |code: &&String| {
+            (1..=CODE_MAX).contains(&code.len()) && code.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
+        };
+        let code = self.body.codes.first().filter(is_code).map_or("DENIED", String::as_str).to_owned();
+        let message = match self.body.message.trim() {
+            "" => format!("the upstream answered {}", self.status),
+            text => text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(MESSAGE_MAX).collect(),
+        };
+        UpstreamFault::Denied(Box::new(UpstreamDenial { status, code, message }))
+    }
+}
+
+/// Whether `message` quotes a secret from the `Authorization` header `sent`. The secrets are the header's encoded
+/// value, the password, and a user name that is long enough to be a token. A partial match is enough, because servers
+/// truncate and escape what they quote.
+fn repeats_credentials(message: &str, sent: &HeaderValue) -> bool {
+    const COMPARED_BYTES: usize = 16;
+    let Some((_, value)) = sent.to_str().ok().and_then(|header| header.split_once(' ')) else { return false };
+    let pair = STANDARD.decode(value).ok().and_then(|pair| String::from_utf8(pair).ok()).map(Secret::new);
+    let (username, password) = pair.as_ref().and_then(|pair| pair.expose().split_once(':')).unwrap_or_default();
+    let token = if username.len() > limits::NAME_MAX { username } else { "" };
+    let parts: HashSet<_> = message.as_bytes().windows(COMPARED_BYTES).collect();
+    [value.trim_end_matches('='), password, token].into_iter().filter(|secret| !secret.is_empty()).any(|secret| {
+        message.contains(secret) || secret.as_bytes().windows(COMPARED_BYTES).any(|part| parts.contains(part))
+    })
+}
+
+/// Fails if the headers of a successful response are those of a web page instead of the content.
+pub(crate) fn check_content(headers: &HeaderMap) -> Result<()> {
+    let is_html = header(headers, &CONTENT_TYPE).is_some_and(|text| text.starts_with("text/html"));
+    if is_html && !headers.contains_key(DOCKER_CONTENT_DIGEST) { Err(web_page()) } else { Ok(()) }
+}
+
+pub(crate) fn web_page() -> UpstreamFault {
+    UpstreamFault::bad_answer("a web page instead of the response of a registry")
+}
+
+/// Whether the status may mean that access is denied. This includes 404, because some registries hide private content
+/// from anonymous clients.
+pub(crate) fn is_refusal(status: StatusCode) -> bool {
+    matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND)
+        || is_policy_denial(status)
+}
+
+/// Whether a status denies the content with a reason: a policy or a legal demand.
+fn is_policy_denial(status: StatusCode) -> bool {
+    matches!(status, StatusCode::PRECONDITION_FAILED | StatusCode::UNAVAILABLE_FOR_LEGAL_REASONS)
+}
+
+/// Whether this status from a redirect's target means only that the link is broken or expired, and says nothing about
+/// the content.
+pub(crate) fn is_broken_link(status: StatusCode) -> bool {
+    status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS && !is_policy_denial(status)
+}
+
+/// The body of an error response. Registries send the JSON of the distribution API:
+/// `{"errors": [{"code", "message", "detail"}]}`. Proxies in front of a registry send one such object alone, text, or a
+/// web page.
+struct ErrorBody {
+    codes: Vec<String>,
+    message: String,
+    is_page: bool,
+    /// Whether the body has the `errors` array of the distribution API, which shows that a registry sent it. An error
+    /// code outside that array may also come from a proxy.
+    is_of_api: bool,
+}
+
+impl ErrorBody {
+    fn of(body: &[u8], content_type: &str) -> Self {
+        let Ok(body) = serde_json::from_slice::<Value>(body) else {
+            let text = String::from_utf8_lossy(body);
+            let is_page = content_type.starts_with("text/html") || text.to_ascii_lowercase().contains("<html");
+            let message = if content_type.starts_with("text/plain") { text.into_owned() } else { String::new() };
+            return Self { codes: Vec::new(), message, is_page, is_of_api: false };
+        };
+        let errors = body["errors"].as_array().map_or(std::slice::from_ref(&body), Vec::as_slice);
+        let text = |error: &Value| {
+            let fields = ["message", "detail", "error"].into_iter();
+            fields.filter_map(|name| error[name].as_str()).find(|text| !text.trim().is_empty()).map(str::to_owned)
+        };
+        let codes = errors.iter().filter_map(|error| error["code"].as_str().map(str::to_owned)).collect();
+        Self {
+            codes,
+            message: errors.iter().find_map(text).unwrap_or_default(),
+            is_page: false,
+            is_of_api: body["errors"].is_array(),
+        }
+    }
+}
+
+/// Whether a failed HEAD request is inconclusive. Some registries do not support HEAD, and the reason of a refusal is
+/// in the body, which HEAD does not have. The caller then sends a GET.
+pub(crate) fn is_head_inconclusive(fault: &UpstreamFault) -> bool {
+    match fault {
+        UpstreamFault::Status { status, .. } => {
+            status.is_client_error() && *status != StatusCode::NOT_FOUND || *status == StatusCode::NOT_IMPLEMENTED
+        }
+        UpstreamFault::Denied(_) => true,
+        _ => false,
+    }
+}
+
+/// `Retry-After` as seconds or as a date (RFC 9110 §10.2.3), at most [`limits::RATE_WINDOW_MAX`]. A date counts from the `Date` of the
+/// response, because the clocks may differ.
+pub(crate) fn retry_after(headers: &HeaderMap, now: Timestamp) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
+    let wait = if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
+        text.parse().map_or(Duration::MAX, Duration::from_secs)
+    } else {
+        date(headers, &RETRY_AFTER)?.since(date(headers, &DATE).unwrap_or(now))
+    };
+    Some(wait.min(limits::RATE_WINDOW_MAX))
+}
+
+/// The value of a header that is a date (RFC 9110 §5.6.7).
+pub(crate) fn date(headers: &HeaderMap, name: &HeaderName) -> Option<Timestamp> {
+    let date = httpdate::parse_http_date(headers.get(name)?.to_str().ok()?.trim()).ok()?;
+    Some(Timestamp(0).after(date.duration_since(std::time::UNIX_EPOCH).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_part_of_long_credentials_counts_as_repeated() {
+        let username = format!("eyJhbGciOiJSUzI1NiJ9.{}", "e".repeat(800));
+        let pair = format!("{username}:{{\n  \"private_key\": \"MIIEvQIBADANBgkqhkiG9w0BAQEFAASC\"\n}}");
+        let value = STANDARD.encode(pair);
+        let sent = HeaderValue::from_str(&format!("Basic {value}")).unwrap();
+        for part in [&username[..40], r#"{\n  \"private_key\": \"MIIEvQIBADANBgkqhki..."#, &value[1100..]] {
+            assert!(repeats_credentials(&format!("blocked for {part}"), &sent), "{part}");
+        }
+        assert!(!repeats_credentials("blocked by a policy of the project", &sent));
+    }
+
+    #[test]
+    fn codes_and_messages_are_found_in_error_bodies_of_any_shape() {
+        for (body, is_text, code, message) in [
+            (r#"{"errors":[{"code":"BLOCKED","message":"by a policy"}]}"#, false, Some("BLOCKED"), "by a policy"),
+            (r#"{"errors":[{"message":"","detail":"by a policy"}]}"#, false, None, "by a policy"),
+            (r#"{"errors":[{"code":"DENIED","detail":{"a":1}}]}"#, false, Some("DENIED"), ""),
+            (r#"{"message":"by a policy"}"#, false, None, "by a policy"),
+            (r#"{"code":"BLOCKED","error":"by a policy"}"#, false, Some("BLOCKED"), "by a policy"),
+            ("by a policy", true, None, "by a policy"),
+            ("<html>by a policy", false, None, ""),
+            ("[7]", false, None, ""),
+        ] {
+            let parsed = ErrorBody::of(body.as_bytes(), if is_text { "text/plain" } else { "" });
+            assert_eq!((parsed.codes.first().map(String::as_str), &*parsed.message), (code, message), "{body}");
+        }
+    }
+}

@@ -1,0 +1,448 @@
+//! One request for content: authenticates by challenge, follows redirects and reads the response.
+
+use std::convert::Infallible;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use http::header::{ACCEPT_ENCODING, RANGE};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use roadstead_base::http_exchange::{HttpResponse, ReferredBy};
+use roadstead_base::limits::concurrency::Slot;
+use roadstead_base::telemetry::steps;
+use roadstead_metadata::snapshot::{UpstreamCredentials, UpstreamView};
+use roadstead_proto::configuration::upstream::Origin;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::trace;
+use tokio::sync::Notify;
+
+use super::sign_in::{SignIn, ping};
+use crate::authentication::credential_guard::UpstreamAccount;
+use crate::authentication::token::Authorization;
+use crate::client::{Hop, UpstreamClient};
+use crate::error::{Result, UpstreamAnswer, UpstreamFault, UpstreamMiss};
+use crate::health::circuit_breaker::Attempt;
+use crate::health::source::Circuit;
+use crate::protocol::challenge::Challenge;
+use crate::protocol::deadline::Deadline;
+use crate::protocol::deadline::slow_proxy_wait::Preparation;
+use crate::protocol::error_context::host_of;
+use crate::protocol::redirect_url::{self, RedirectChain, is_redirect};
+use crate::protocol::response_body::TrackedBody;
+use crate::protocol::status::{StatusResponse, check_content, is_broken_link, web_page};
+use crate::request_kind::{Purpose, RequestKind};
+
+/// How long a blob request without a response keeps its slot in the limit on concurrent sign-ins. This short time
+/// applies only if the upstream has just accepted the password, so that it is unlikely to be wrong.
+const ACCEPTED_PASSWORD_WAIT: Duration = Duration::from_millis(250);
+
+type RequestResult = Result<UpstreamAnswer<HttpResponse>>;
+
+/// The last URL in a request's chain of redirects, and the credentials that were sent to it.
+pub struct FinalHop {
+    pub(super) chain: RedirectChain,
+    pub(super) authorization: Option<Authorization>,
+}
+
+pub(super) struct UpstreamRequest<'a> {
+    kind: RequestKind,
+    pub(super) purpose: Purpose,
+    repository: &'a RepositoryName,
+    /// Path after the repository: `manifests/latest`.
+    path: String,
+    /// Query in its encoded form.
+    pub(super) query: Option<String>,
+    pub(crate) headers: HeaderMap,
+    deadline: &'a Deadline,
+    /// Lets the request outlast its deadline while a silent registry is still fetching the blob itself. Set only for
+    /// blob downloads.
+    pub(super) preparation: Option<Preparation<'a>>,
+    /// Notified when the registry is silent but up, which means that it is still fetching the blob itself.
+    is_preparing: Notify,
+    /// The URL and credentials that delivered the content, after all redirects. Unset until the content is found.
+    pub(super) final_hop: OnceLock<FinalHop>,
+    /// Set once a redirect has led to another origin.
+    pub(super) is_redirected: AtomicBool,
+}
+
+impl<'a> UpstreamRequest<'a> {
+    pub(crate) fn new(kind: RequestKind, repository: &'a RepositoryName, path: String, deadline: &'a Deadline) -> Self {
+        // Compression is not accepted, because digests cover the bytes as they are stored.
+        let headers = HeaderMap::from_iter([(ACCEPT_ENCODING, HeaderValue::from_static("identity"))]);
+        Self {
+            kind,
+            purpose: kind.purpose(),
+            repository,
+            path,
+            query: None,
+            headers,
+            deadline,
+            preparation: None,
+            is_preparing: Notify::new(),
+            final_hop: OnceLock::new(),
+            is_redirected: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn for_blob(
+        kind: RequestKind,
+        repository: &'a RepositoryName,
+        digest: &Digest,
+        deadline: &'a Deadline,
+    ) -> Self {
+        Self::new(kind, repository, format!("blobs/{digest}"), deadline)
+    }
+
+    fn is_blob(&self) -> bool {
+        self.path.starts_with("blobs/")
+    }
+
+    fn is_head_probe(&self) -> bool {
+        self.kind == RequestKind::BlobHead
+    }
+
+    fn counts_against_upstream(&self, fault: &UpstreamFault) -> bool {
+        match self.purpose {
+            // `QueueFull` is not the upstream's failure: the request timed out in this gateway's queue, and was never
+            // sent.
+            Purpose::Pull => *fault != UpstreamFault::QueueFull,
+            Purpose::Optional => matches!(fault, UpstreamFault::RateLimited { .. }),
+            Purpose::Probe => false,
+        }
+    }
+
+    /// Sends the request, and records its outcome in the circuit breaker and the metrics. The future is boxed, so that
+    /// only this crate compiles its code.
+    pub(crate) fn send<'s>(
+        &'s self,
+        client: &'s UpstreamClient,
+        view: &'s UpstreamView,
+    ) -> BoxFuture<'s, RequestResult> {
+        Box::pin(async move {
+            let circuit = if self.is_blob() { Circuit::Blobs } else { Circuit::Manifests };
+            let subject = BuildHasherDefault::<DefaultHasher>::new().hash_one((self.repository.as_str(), &self.path));
+            let is_resume = self.kind == RequestKind::BlobGet && self.headers.contains_key(RANGE);
+            let attempt = if is_resume { Attempt::Resume } else { Attempt::First };
+            let name = &view.upstream.settings.name;
+            trace::step(|| steps::asked(name));
+            let admitted = client.breakers.admit_after_probe(view, circuit, subject, attempt, &*client.clock).await;
+            let counter = client.counter(view, &self.deadline.initiator());
+            let breaker_guard = admitted.inspect_err(|fault| {
+                client.metrics.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());
+                counter.paused();
+                trace::step(|| fault.step(name));
+            })?;
+            let used_before = self.deadline.used();
+            // The deadline is enforced here, around the whole exchange including any wait for a token. The token
+            // request itself has a separate time limit, because other requests may share it.
+            let mut exchange = pin!(self.deadline.limit(self.exchange(client, view)));
+            let (answer, breaker_guard) = tokio::select! {
+                biased;
+                () = self.is_preparing.notified() => {
+                    // The registry is up, but is slow because it first fetches the blob from its own upstream. That
+                    // says nothing about its health, so the request stops counting for the circuit breaker. If it was
+                    // the trial request of a half-open breaker, another request can now take that role.
+                    drop(breaker_guard);
+                    (exchange.await, None)
+                }
+                answer = &mut exchange => (answer, Some(breaker_guard)),
+            };
+            let mut answer = answer.flatten();
+            let waited = self.deadline.used().saturating_sub(used_before);
+            if matches!(answer, Ok(_) | Err(UpstreamFault::Timeout(_))) {
+                client.metrics.waited_for_headers(view.upstream.id, waited);
+            }
+            counter.answered(self.kind, &mut answer, waited);
+            match (&mut answer, breaker_guard) {
+                (_, None) => {}
+                (Err(fault), _) if !self.counts_against_upstream(fault) => {}
+                // For a manifest, the circuit breaker gets the result only when the body has ended. For a blob it gets
+                // the result now, because the body may take hours and its readers handle its faults.
+                (Ok(UpstreamAnswer::Here(response)), Some(breaker_guard))
+                    if self.kind == RequestKind::ManifestGet && self.purpose == Purpose::Pull =>
+                {
+                    let body = std::mem::replace(&mut response.body, futures::stream::empty().boxed());
+                    let deadline = self.deadline.clone();
+                    response.body = TrackedBody::new(body, breaker_guard, deadline, Arc::clone(&client.clock)).boxed();
+                }
+                (answer, Some(breaker_guard)) => breaker_guard.finish(answer, client.clock.monotonic()),
+            }
+            match &answer {
+                Ok(UpstreamAnswer::Here(response)) => trace::step(|| steps::answered(name, response.status)),
+                // A "not found" is added to the pull's trace by the caller (`ask_in_order`), which also traces cached
+                // "not found" results.
+                Ok(UpstreamAnswer::NotHere(_)) => {}
+                Err(_) if self.purpose == Purpose::Probe => {}
+                Err(fault) => trace::step(|| fault.step(name)),
+            }
+            let outcome = match &answer {
+                Ok(UpstreamAnswer::Here(_)) => "here",
+                Ok(UpstreamAnswer::NotHere(not_here)) => not_here.reason(),
+                Err(fault) => fault.exact_reason(),
+            };
+            client.metrics.request(view.upstream.id, self.kind.label(), outcome);
+            answer
+        })
+    }
+
+    /// Sends the request, and follows redirects and answers authentication challenges until a response is final.
+    pub(super) async fn exchange(&self, client: &UpstreamClient, view: &UpstreamView) -> RequestResult {
+        if let UpstreamCredentials::Sealed(reason) = &view.sign_in {
+            return Err(UpstreamFault::CredentialsSealed(reason.clone()));
+        }
+        let address = &view.upstream.settings.url;
+        let repository = &address
+            .repository(self.repository)
+            .map_err(|_| UpstreamFault::bad_answer("the repository name is too long with the upstream's prefix"))?;
+        let mut url = address.api(&format!("{repository}/{}", self.path));
+        if let Some(query) = &self.query {
+            url = redirect_url::with_query(url, query);
+        }
+        let sign_in = SignIn { client, view, repository, deadline: self.deadline };
+        let is_head = matches!(self.kind, RequestKind::ManifestHead | RequestKind::BlobHead);
+        let mut next = NextRequest {
+            original: self,
+            authorization: sign_in.by_last_challenge().await?,
+            sign_in,
+            account: UpstreamAccount::of(view),
+            method: if is_head { Method::HEAD } else { Method::GET },
+            chain: RedirectChain::new(url, None),
+            sign_ins: 0,
+        };
+        loop {
+            let (response, password_slot) = next.send().await?;
+            let status = response.status;
+            if status.is_success() || is_redirect(status) || status == StatusCode::RANGE_NOT_SATISFIABLE {
+                next.accepted(&response)?;
+                // A HEAD request for a blob does not follow redirects, because signed URLs do not accept HEAD.
+                if !is_redirect(status) || self.is_head_probe() {
+                    if self.kind == RequestKind::BlobGet {
+                        client.blob_origins.insert(view.source.clone(), Origin::of(&next.chain.url));
+                    }
+                    self.final_hop.get_or_init(|| FinalHop { chain: next.chain, authorization: next.authorization });
+                    return Ok(UpstreamAnswer::Here(response));
+                }
+                next.redirected(&response)?;
+                // GHCR has no referrers API, and redirects requests for unknown paths to a web site.
+                if self.kind == RequestKind::Referrers && !next.chain.url.path().contains("/referrers/") {
+                    return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NotFound));
+                }
+            } else if let Some(miss) = next.refused(response, password_slot).await? {
+                return Ok(UpstreamAnswer::NotHere(miss));
+            }
+        }
+    }
+}
+
+/// The next HTTP request for an [`UpstreamRequest`]. A redirect, a challenge or an unclear response to HEAD changes it.
+struct NextRequest<'a> {
+    original: &'a UpstreamRequest<'a>,
+    sign_in: SignIn<'a>,
+    account: UpstreamAccount,
+    method: Method,
+    chain: RedirectChain,
+    authorization: Option<Authorization>,
+    /// How many authentication challenges from the current origin this request has already answered.
+    sign_ins: usize,
+}
+
+impl NextRequest<'_> {
+    /// Whether the request goes to the upstream itself, and not to a host that the upstream redirected to.
+    fn is_own(&self) -> bool {
+        self.sign_in.view.upstream.settings.url.is_origin_of(&self.chain.url)
+    }
+
+    fn sends_password(&self) -> bool {
+        self.authorization.as_ref().is_some_and(Authorization::is_password)
+    }
+
+    /// Whether this request will probably be redirected, because the registry redirected its last blob request to
+    /// another origin. A redirect is small, so the request then needs no dedicated download connection.
+    fn expects_redirect(&self) -> bool {
+        let SignIn { client, view, .. } = self.sign_in;
+        let is_elsewhere = |origin| origin != Origin::of(&self.chain.url);
+        self.is_own() && client.blob_origins.get(&view.source).is_some_and(is_elsewhere)
+    }
+
+    /// Sends the request. If it contains the password, it takes a slot in the limit on concurrent sign-ins. The slot is
+    /// returned with the response. The caller holds the slot until it has recorded whether the password was accepted.
+    async fn send(&self) -> Result<(HttpResponse, Option<Slot>)> {
+        let SignIn { client, view, deadline, .. } = self.sign_in;
+        let mut slot =
+            if self.sends_password() { Some(client.guard.password_slot(&self.account, deadline).await?) } else { None };
+        let hop = Hop {
+            method: self.method.clone(),
+            url: &self.chain.url,
+            headers: self.original.headers.clone(),
+            bulk: self.original.is_blob() && self.method == Method::GET && !self.expects_redirect(),
+            referred_by: self.chain.referred_by,
+        };
+        let response = match self.original.preparation.filter(|_| self.is_own()) {
+            None => client.send(view, hop, self.authorization.as_ref(), deadline).await?,
+            Some(preparation) => {
+                // While a slow registry fetches the blob, `outlast` keeps extending `deadline`. The HTTP request
+                // therefore gets the longest possible time limit from the start, and the caller enforces `deadline`.
+                let latest = deadline.later(preparation.longest);
+                tokio::select! {
+                    biased;
+                    response = client.send(view, hop, self.authorization.as_ref(), &latest) => response?,
+                    never = self.outlast(preparation, &mut slot) => match never {},
+                }
+            }
+        };
+        if self.is_own() {
+            client.breakers.record_rate_budget(view, &response.headers, client.clock.monotonic());
+        }
+        Ok((response, slot))
+    }
+
+    /// Runs alongside a blob request, in case the registry takes minutes to fetch the blob before it responds. If
+    /// `/v2/` shows that the registry is up, this keeps extending the deadline. It also frees `password_slot` early, so
+    /// that the wait does not block other sign-ins. Never returns.
+    async fn outlast(&self, preparation: Preparation<'_>, password_slot: &mut Option<Slot>) -> Infallible {
+        let SignIn { client, view, deadline, .. } = self.sign_in;
+        if password_slot.is_some() && client.guard.has_just_accepted(&self.account) {
+            tokio::time::sleep(ACCEPTED_PASSWORD_WAIT).await;
+            *password_slot = None;
+        }
+        let ping_deadline = Preparation::until_ping(deadline).await;
+        // The registry may be silent because it delays its answer to a wrong password. The slot is therefore freed only
+        // if `/v2/` accepts the password. Otherwise more sign-ins with a wrong password would follow, and could lock
+        // the account.
+        let password = password_slot.as_ref().and(self.authorization.as_ref());
+        let answer = Box::pin(ping(client, view, password, &ping_deadline)).await;
+        if answer.is_ok() {
+            *password_slot = None;
+        }
+        if !Preparation::is_up(&answer) {
+            return std::future::pending().await;
+        }
+        self.original.is_preparing.notify_one();
+        preparation.renew(deadline).await
+    }
+
+    /// Handles a successful response: fails if it is a web page instead of the content, and otherwise records that the
+    /// credentials work.
+    fn accepted(&self, response: &HttpResponse) -> Result<()> {
+        let SignIn { client, repository, .. } = self.sign_in;
+        // A storage host behind a redirect may guess a wrong content type for a blob, so the type is not checked there.
+        // The size and the digest of the blob are checked later.
+        if response.status == StatusCode::OK && (self.is_own() || self.original.kind != RequestKind::BlobGet) {
+            check_content(&response.headers)?;
+        }
+        if self.sends_password() {
+            client.guard.record_accepted(&self.account);
+        }
+        if self.is_own() && self.authorization.is_some() {
+            client.guard.record_repository(&self.account, repository);
+        }
+        Ok(())
+    }
+
+    /// Follows a redirect. Credentials are not forwarded to another origin.
+    fn redirected(&mut self, response: &HttpResponse) -> Result<()> {
+        let origin = Origin::of(&self.chain.url);
+        self.chain.advance_at(self.sign_in.view, response)?;
+        if Origin::of(&self.chain.url) != origin {
+            let name = &self.sign_in.view.upstream.settings.name;
+            trace::step(|| steps::redirected(name).with_detail(host_of(&self.chain.url)));
+            self.original.is_redirected.store(true, Ordering::Relaxed);
+            self.authorization = None;
+            self.sign_ins = 0;
+        }
+        Ok(())
+    }
+
+    /// Drops the credentials and the remembered challenge, so that the next response has a current challenge.
+    fn restart_sign_in(&mut self) {
+        self.sign_in.forget_challenge();
+        self.authorization = None;
+        self.sign_ins = 0;
+    }
+
+    /// Handles an error response or an authentication challenge. Returns `None` if the request has to be sent again,
+    /// for example with a token or as a GET.
+    async fn refused(&mut self, response: HttpResponse, password_slot: Option<Slot>) -> Result<Option<UpstreamMiss>> {
+        let SignIn { client, view, deadline, .. } = self.sign_in;
+        let server = ReferredBy(response.remote);
+        let sent = self.authorization.as_ref();
+        let header = sent.map(|sent| &sent.header);
+        let response = StatusResponse::read(response, header, client.buffer(view), deadline, client.clock.now()).await;
+
+        // A failed HEAD request for a blob normally ends here, without further checks. The failure means little: ECR
+        // Public answers every such request with 401, and Harbor with 404. Handling continues only for a first
+        // authentication challenge, or if the password may be wrong. A wrong password must be detected, or repeated
+        // HEAD requests would lock the account.
+        let may_be_password = self.sends_password() && response.may_refuse_password();
+        if self.original.is_head_probe() && !may_be_password && (sent.is_some() || response.challenge.is_none()) {
+            return Ok(Some(UpstreamMiss::NotFound));
+        }
+
+        // The token was obtained with a remembered challenge, and the registry may have switched to Basic
+        // authentication since. Only a request without the token can tell that apart from denied access.
+        let asks_for_password =
+            response.status == StatusCode::UNAUTHORIZED && response.challenge == Some(Challenge::Basic);
+        if asks_for_password && self.sign_ins == 0 && sent.is_some_and(|sent| !sent.is_password()) {
+            self.restart_sign_in();
+            return Ok(None);
+        }
+
+        if let Some(challenge) =
+            self.sign_in.next_challenge(&response, server, self.is_own(), sent, self.sign_ins).await?
+        {
+            // This request's slot in the limit on concurrent sign-ins is released first, because answering the
+            // challenge takes time and needs such a slot itself.
+            drop(password_slot);
+            return match self.sign_in.by_challenge(&challenge, sent).await? {
+                UpstreamAnswer::Here(authorization) => {
+                    self.authorization = Some(authorization);
+                    self.sign_ins += 1;
+                    Ok(None)
+                }
+                // The token endpoint refused a token, but the challenge may have come from a firewall and not from the
+                // registry. The image counts as missing only if a request for `/v2/` confirms that the registry is up.
+                UpstreamAnswer::NotHere(miss @ UpstreamMiss::TokenDenied) if !response.is_from_registry() => {
+                    ping(client, view, None, deadline).await?;
+                    Ok(Some(miss))
+                }
+                UpstreamAnswer::NotHere(miss) => Ok(Some(miss)),
+            };
+        }
+
+        // The refused token was obtained with the remembered challenge of another repository, which may use a different
+        // token service. The request is repeated without a token, to get this repository's own challenge.
+        if response.status == StatusCode::FORBIDDEN && sent.is_some_and(|sent| sent.answers.is_borrowed) {
+            self.restart_sign_in();
+            return Ok(None);
+        }
+
+        // Like docker, repeat a HEAD as GET before the content counts as missing. Some proxies fetch uncached content
+        // only for a GET.
+        let is_404 = response.status == StatusCode::NOT_FOUND;
+        if self.method == Method::HEAD
+            && (is_404 || (response.status == StatusCode::UNAUTHORIZED && !self.sends_password()))
+        {
+            self.method = Method::GET;
+            return Ok(None);
+        }
+
+        // The response is final. A broken redirect does not mean that the upstream lacks the content.
+        let at_target = || UpstreamFault::RedirectTarget(response.status, host_of(&self.chain.url));
+        let is_broken_blob_link = !self.is_own() && self.original.is_blob() && is_broken_link(response.status);
+        if is_broken_blob_link || (self.chain.is_redirected() && is_404 && !response.is_from_registry()) {
+            return Err(at_target());
+        }
+        match self.sign_in.check_miss(&response, sent).await {
+            // A 429 from the target of a redirect must not count as the rate limit of the upstream.
+            Err(UpstreamFault::RateLimited { .. }) if !self.is_own() && self.original.purpose != Purpose::Pull => {
+                Err(if response.is_page() { web_page() } else { at_target() })
+            }
+            miss => miss.map(Some),
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Removes unused cache entries of a group that exceeds its quota of entries.
+//!
+//! The quota bounds the size of the metadata. Unlike eviction from the object store, it also removes tags and protected
+//! images.
+
+use roadstead_proto::cache::entry::EntryRef;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::outcome::{Changed, Outcome};
+use roadstead_proto::metadata::row::Indexed;
+use roadstead_proto::time::Timestamp;
+use roadstead_proto::wire::Record;
+
+use super::{entry_index, last_used, removal};
+use crate::rows::InvalidKey;
+use crate::table::{self, Table};
+use crate::{ApplyError, Context, read};
+
+/// Removes cache entries of `upstream` that have not been used since `unused_since`. Only entries that count towards
+/// the quota of `group` (a tenant) are removed. Each call handles one batch, and returns the key to pass as `after` in
+/// the next call.
+pub(crate) fn drop_unused(
+    context: &mut Context<'_>,
+    group: GroupId,
+    upstream: UpstreamId,
+    unused_since: Timestamp,
+    after: Option<&[u8]>,
+) -> Result<Outcome, ApplyError> {
+    let Some(upstream) = read::upstream(context.rows, upstream)? else {
+        return Ok(Outcome::UnusedDropped { next: None });
+    };
+    let prefix = table::indexed_prefix(upstream.id, upstream.epoch);
+    // The index is sorted newest first, so the scan starts at the first entry created before `unused_since`. Newer
+    // entries cannot have been unused for long enough. The cursor `after` is ignored if it lies before that point, as
+    // it does when the upstream's cache was cleared since the previous call.
+    let oldest = table::indexed_since(upstream.id, upstream.epoch, unused_since);
+    let after = after.unwrap_or_default().max(oldest.as_slice());
+    let rows = context.rows.scan(Table::Indexed, &prefix, Some(after), limits::REMOVAL_STEP)?;
+    let links = context.all()?;
+    let mut last_removed = None;
+    let mut next = None;
+    let mut examined = 0;
+    for (key, value) in rows {
+        let (entry, created_at) = table::parse_indexed_key(&key).ok_or(InvalidKey(Table::Indexed))?;
+        let row = Indexed::decode(&value)?;
+        examined += 1;
+        if row.other_group.unwrap_or(upstream.group) == group
+            && last_used::at(context, &entry, created_at)? < unused_since
+            && !pass_to_other_group(context, group, &upstream, &entry, created_at, row)?
+        {
+            // Removing a manifest may examine thousands of entries that it references. Their number is added to
+            // `examined`, which limits the size of this batch.
+            examined += removal::remove(context, &entry, &links)?;
+            last_removed = Some(entry);
+        }
+        if examined >= limits::REMOVAL_STEP {
+            next = Some(key);
+            break;
+        }
+    }
+    // Gateways are notified only of the last removed entry. That is enough, because any such notification makes a
+    // gateway clear its whole metadata cache.
+    if let Some(entry) = last_removed {
+        context.changed(Changed::Purged(entry));
+    }
+    Ok(Outcome::UnusedDropped { next })
+}
+
+/// Moves a cache entry out of the quota of `group`, and into the quota of another group (tenant) that has used the
+/// entry. So one group's quota cannot remove an entry that others need. Returns `false` if no other group has used it.
+fn pass_to_other_group(
+    context: &mut Context<'_>,
+    group: GroupId,
+    upstream: &Upstream,
+    entry: &EntryRef,
+    created_at: Timestamp,
+    row: Indexed,
+) -> Result<bool, ApplyError> {
+    let Some(other) = last_used::remove_group(context, entry, group)? else { return Ok(false) };
+    let other_group = entry_index::other_group(upstream, other);
+    entry_index::replace(context, entry, Indexed { other_group, ..row }, upstream.epoch, created_at)?;
+    Ok(true)
+}

@@ -1,0 +1,120 @@
+//! Removes cache entries (tags, manifests and blobs) from the metadata, with the rows that belong to them.
+
+use roadstead_proto::cache::entry::{ContentAccess, EntryRef, Route, TagEntry, TagKey};
+use roadstead_proto::configuration::registry::Link;
+use roadstead_proto::epoch::Epoch;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::{Reference, Tag};
+use roadstead_proto::metadata::outcome::{Changed, Outcome};
+use roadstead_proto::metadata::row::{Children, Purge};
+
+use super::entries::{digest_entry, is_image};
+use super::entry_index::{self, IndexPosition};
+use super::images::{self, KeepingRules, RepositoryImages};
+use crate::cache::references;
+use crate::rows::{load, store};
+use crate::table::{self, Table};
+use crate::{ApplyError, Context};
+
+/// Removes a cache entry and the rows that belong only to it. Returns the number of entries that were examined, which
+/// callers add up to limit the work of one raft command.
+pub(crate) fn remove(context: &mut Context<'_>, entry: &EntryRef, links: &[Link]) -> Result<usize, ApplyError> {
+    let mut examined = 1;
+    let position = match &entry.reference {
+        Reference::Tag(tag) => {
+            let key = table::tag_key(entry.upstream, &entry.repository, tag);
+            let before: Option<TagEntry> = load(context.rows, Table::Tags, &key)?;
+            context.rows.delete(Table::Tags, &key)?;
+            for seen in before.iter().flat_map(|before| before.history.iter()) {
+                context.rows.delete(Table::Parents, &table::parent_key(&seen.digest, entry))?;
+            }
+            remove_routes(context, entry, tag, links)?;
+            before.as_ref().map(IndexPosition::from)
+        }
+        Reference::Digest(digest) => {
+            let key = table::content_key(entry.upstream, &entry.repository, digest);
+            let before: Option<ContentAccess> = load(context.rows, Table::ContentAccess, &key)?;
+            context.rows.delete(Table::ContentAccess, &key)?;
+            context.rows.delete(Table::Descriptors, &key)?;
+            examined += remove_children(context, entry, &key)?;
+            references::remove(context, entry.upstream, &entry.repository, digest)?;
+            before.as_ref().map(IndexPosition::from)
+        }
+    };
+    if let Some(position) = position {
+        entry_index::remove(context, entry, position)?;
+    }
+    let key = table::entry_key(entry);
+    context.rows.delete(Table::Usage, &key)?;
+    context.rows.delete(Table::EntryUses, &key)?;
+    Ok(examined)
+}
+
+/// Removes a manifest's list of referenced digests. If a referenced digest was never cached, its descriptor and its
+/// record of use are removed too. Returns the length of the list.
+fn remove_children(context: &mut Context<'_>, manifest: &EntryRef, key: &[u8]) -> Result<usize, ApplyError> {
+    let Some(Children(children)) = load(context.rows, Table::Children, key)? else { return Ok(0) };
+    for child in &children {
+        context.rows.delete(Table::Parents, &table::parent_key(child, manifest))?;
+        let key = table::content_key(manifest.upstream, &manifest.repository, child);
+        if !context.rows.contains(Table::ContentAccess, &key)? {
+            context.rows.delete(Table::Descriptors, &key)?;
+            context.rows.delete(Table::EntryUses, &table::entry_key(&digest_entry(manifest, *child)))?;
+        }
+    }
+    context.rows.delete(Table::Children, key)?;
+    Ok(children.len())
+}
+
+/// Removes a cache entry. For a tag or manifest, also removes the content that no other image of the repository
+/// references.
+pub(crate) fn purge(context: &mut Context<'_>, entry: &EntryRef) -> Result<Outcome, ApplyError> {
+    let links = context.all()?;
+    if let Some(digest) = steered_digest(context, entry, &links)? {
+        return purge(context, &digest_entry(entry, digest));
+    }
+    if is_image(context, entry)? {
+        let images = RepositoryImages::load(context, entry.upstream, &entry.repository, images::CONTENT_MAX)?;
+        let content = if images.is_cut { Vec::new() } else { images.content_only_of(&entry.reference) };
+        for digest in content {
+            remove(context, &digest_entry(entry, digest), &links)?;
+        }
+    }
+    remove(context, entry, &links)?;
+    let key = table::entry_key(entry);
+    store(
+        context.rows,
+        Table::Purges,
+        &key,
+        &Purge { epoch: Epoch::from(context.revision), at: context.counters.now },
+    )?;
+    context.changed(Changed::Purged(entry.clone()));
+    Ok(Outcome::Done)
+}
+
+/// Returns the current digest of a tag if a rule needs the tag's earlier digests. Such a rule pins the tag to a digest,
+/// or sets a minimum age for new images. Deleting the tag from the cache then removes only that manifest, and keeps the
+/// history. Without the history, an image that is still too new would look like the tag's first image, and be served at
+/// once.
+fn steered_digest(context: &Context<'_>, entry: &EntryRef, links: &[Link]) -> Result<Option<Digest>, ApplyError> {
+    let EntryRef { upstream, repository, reference: Reference::Tag(tag) } = entry else { return Ok(None) };
+    let row: Option<TagEntry> = load(context.rows, Table::Tags, &table::tag_key(*upstream, repository, tag))?;
+    let Some(row) = row.filter(|row| row.history.len() > 1) else { return Ok(None) };
+    let rules = KeepingRules::load(context, links)?.of(*upstream, repository);
+    let mut kept = rules.iter().flat_map(|rules| rules.kept_digests(&[(tag.clone(), row.history.clone())]));
+    Ok(kept.any(|digest| row.history.iter().any(|seen| seen.digest == digest)).then_some(row.digest))
+}
+
+/// Forgets that this tag is served by the entry's upstream, in all virtual registries that use the upstream. Upstreams
+/// with a lower priority may then deliver the tag.
+fn remove_routes(context: &mut Context<'_>, entry: &EntryRef, tag: &Tag, links: &[Link]) -> Result<(), ApplyError> {
+    for link in links.iter().filter(|link| link.upstream == entry.upstream) {
+        let tag_key = TagKey { registry: link.registry, repository: entry.repository.clone(), tag: tag.clone() };
+        let key = table::route_key(&tag_key);
+        let route: Option<Route> = load(context.rows, Table::Routes, &key)?;
+        if route.is_some_and(|route| route.served == *entry) {
+            context.rows.delete(Table::Routes, &key)?;
+        }
+    }
+    Ok(())
+}

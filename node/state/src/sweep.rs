@@ -1,0 +1,326 @@
+//! The daily sweep, which removes metadata rows that have expired or refer to something deleted.
+//!
+//! A command that deletes something often cannot find all dependent rows, or would have too many to remove. The sweep
+//! finds them by reading whole tables, a thousand rows per command. Its progress is stored, so that any gateway can
+//! continue it.
+//!
+//! If the leader's clock ran ahead, tokens, tags and statistics would be removed too early and for good. So the sweep
+//! measures their age against a time that the clocks of other machines have confirmed. See `day_of_statistics` for the
+//! one exception.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use roadstead_proto::cache::entry::{EntryRef, Route, TagEntry, TagKey, Usage};
+use roadstead_proto::configuration::registry::{Link, UpstreamId};
+use roadstead_proto::configuration::token::Token;
+use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
+use roadstead_proto::day::Day;
+use roadstead_proto::epoch::Epoch;
+use roadstead_proto::image::name::{Reference, Tag};
+use roadstead_proto::limits;
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::row::{EntryUse, Purge, SweepProgress};
+use roadstead_proto::records::statistics::LostGateway;
+use roadstead_proto::records::story::{STORY_KEPT, Story};
+use roadstead_proto::time::Timestamp;
+use roadstead_proto::wire::Record;
+
+use crate::cache::tags;
+use crate::cache::{last_used, removal};
+use crate::configuration::tokens;
+use crate::records::{checks, pullers, stories};
+use crate::rows::{InvalidKey, RowsError, load, store};
+use crate::table::{self, Table, id_key};
+use crate::{ApplyError, Context, read};
+
+/// How long an expired token stays in the list of tokens, so that an operator can see why sign-ins with it are refused.
+const EXPIRED_TOKEN_KEPT: Duration = Duration::from_hours(7 * 24);
+/// How long the metadata remembers that a cache entry was deleted on request (purged). The record keeps a download that
+/// began before the purge from restoring the entry. Once the record is removed, all downloads that old are discarded,
+/// whatever their entry. So this time must be longer than any download.
+const PURGE_KEPT: Duration = Duration::from_hours(7 * 24);
+/// How long an unused tag is kept after its manifest has left the cache, if no other upstream is asked after the tag's
+/// upstream. The tag is not removed at once, because an upstream with a lower priority may be added. The stored tag
+/// would then keep that upstream from serving another image under the same name.
+const EMPTY_TAG_KEPT: Duration = Duration::from_hours(30 * 24);
+/// How long an unused tag is kept after its upstream's cache was invalidated. While the tag is stored, upstreams with a
+/// lower priority cannot serve another image under its name. Such tags must expire, because no quota limits their
+/// number.
+const RESERVED_TAG_KEPT: Duration = Duration::from_hours(400 * 24);
+/// How long the usage counts of a tag or digest are kept if it is not in the cache. The delay is needed because a
+/// client's use can be counted while the download is still running.
+const UNCACHED_USE_KEPT: Duration = Duration::from_hours(24);
+
+/// The tables that the daily sweep examines, in order. `Routes`, `Usage` and `EntryUses` come after `Tags`, because
+/// their rows become obsolete when their tag is removed.
+const TABLES: [Table; 17] = [
+    Table::StatisticsByDay,
+    Table::StatisticsByHalfHour,
+    Table::Tokens,
+    Table::SignOuts,
+    Table::EntryCounts,
+    Table::Purges,
+    Table::Tags,
+    Table::Routes,
+    Table::Usage,
+    Table::EntryUses,
+    Table::DigestOrigins,
+    Table::Stories,
+    Table::MissingSignatures,
+    Table::Pullers,
+    Table::LostGateways,
+    Table::Verdicts,
+    Table::Checks,
+];
+
+/// The key of the one row of `Table::Sweep`.
+const PROGRESS_KEY: &[u8] = &[];
+
+/// Examines the next batch of rows, and removes the obsolete ones. If the previous sweep is complete and began on
+/// another day, this starts a new sweep.
+///
+/// `confirmed` is the latest time that the clocks of other machines have confirmed. Ages are measured against it, so
+/// that one wrong clock cannot expire rows early.
+pub(super) fn step(context: &mut Context<'_>, confirmed: Timestamp) -> Result<Outcome, ApplyError> {
+    let confirmed = confirmed.min(context.counters.now);
+    let today = Day::of(context.counters.now);
+    let is_current = |progress: &SweepProgress| progress.day == today && progress.confirmed_day >= Day::of(confirmed);
+    let progress = match load::<SweepProgress>(context.rows, Table::Sweep, PROGRESS_KEY)? {
+        Some(progress) if progress.table != 0 => progress,
+        Some(progress) if is_current(&progress) => return remove_routes_of_deleted_registries(context),
+        _ => SweepProgress { day: today, confirmed_day: Day::of(confirmed), table: TABLES[0].id().into(), after: None },
+    };
+    let table = progress.table;
+    let mut after = progress.after.clone();
+    let mut tables = TABLES.into_iter().skip_while(|other| u32::from(other.id()) != table).peekable();
+    let mut sweep = Sweep::new(context, confirmed)?;
+    let mut left = limits::REMOVAL_STEP;
+    let mut removed = 0;
+    while let Some(&table) = tables.peek()
+        && left > 0
+    {
+        let mut rows = context.rows.scan(table, &[], after.as_deref(), left)?;
+        if let Some(kept) = kept_days(table) {
+            // The keys begin with the day, so the first row that is recent enough ends the sweep of this table.
+            let oldest = id_key(day_of_statistics(context, confirmed)?.before(kept).0.into());
+            rows.retain(|(key, _)| key[..] < oldest[..]);
+        }
+        for (key, value) in &rows {
+            removed += u64::from(sweep.remove_if_obsolete(context, table, key, value)?);
+        }
+        left -= rows.len();
+        after = rows.pop().map(|(key, _)| key).filter(|_| left == 0);
+        tables.next_if(|_| left > 0);
+    }
+    let table = tables.peek().map_or(0, |table| table.id().into());
+    let progress = SweepProgress { table, after, ..progress };
+    store(context.rows, Table::Sweep, PROGRESS_KEY, &progress)?;
+    Ok(Outcome::Swept { rows: removed, is_complete: table == 0 && is_current(&progress) })
+}
+
+/// How many days the rows of a table are kept, if its keys begin with a day.
+fn kept_days(table: Table) -> Option<u32> {
+    match table {
+        Table::StatisticsByDay => Some(limits::STATISTICS_KEPT_DAYS),
+        Table::StatisticsByHalfHour => Some(limits::HALF_HOURS_KEPT_DAYS),
+        _ => None,
+    }
+}
+
+/// The day that counts as today when old statistics are removed.
+///
+/// This is normally the day of `confirmed`, a time that other machines have confirmed. But if no machine confirms the
+/// time, old statistics would never be removed. So the leader's own date is used if statistics exist for both days
+/// before that date. They show that the leader's clock has not just jumped ahead.
+fn day_of_statistics(context: &Context<'_>, confirmed: Timestamp) -> Result<Day, RowsError> {
+    let today = Day::of(context.counters.now);
+    for day in [today.before(1), today.before(2)] {
+        if context.rows.scan(Table::StatisticsByDay, &id_key(day.0.into()), None, 1)?.is_empty() {
+            return Ok(Day::of(confirmed));
+        }
+    }
+    Ok(today)
+}
+
+/// Removes the next batch of routes that belong to a deleted virtual registry. A route records which upstream serves a
+/// tag.
+///
+/// This does not wait for the daily sweep, because no quota limits routes. A tenant could otherwise fill the metadata
+/// by repeatedly creating, using and deleting registries.
+fn remove_routes_of_deleted_registries(context: &mut Context<'_>) -> Result<Outcome, ApplyError> {
+    let mut after = None;
+    while let Some((key, _)) = context.rows.scan(Table::Routes, &[], after.as_deref(), 1)?.pop() {
+        let registry = key.first_chunk::<8>().ok_or(InvalidKey(Table::Routes))?;
+        if !context.rows.contains(Table::Registries, registry)? {
+            let routes = context.rows.scan(Table::Routes, registry, None, limits::REMOVAL_STEP)?;
+            routes.iter().try_for_each(|(key, _)| context.rows.delete(Table::Routes, key))?;
+            return Ok(Outcome::Swept { rows: routes.len() as u64, is_complete: false });
+        }
+        // Skips the remaining routes of this registry: no repository name contains the byte 255.
+        after = Some([&registry[..], &[u8::MAX]].concat());
+    }
+    Ok(Outcome::Swept { rows: 0, is_complete: true })
+}
+
+/// The parts of the configuration that one step of the sweep needs.
+struct Sweep {
+    confirmed: Timestamp,
+    links: Vec<Link>,
+    /// The upstreams that are followed by another upstream in some virtual registry. Their tags are kept longer,
+    /// because a stored tag prevents the later upstreams from serving another image under the same name.
+    reserving: BTreeSet<UpstreamId>,
+    /// The current cache generation (epoch) of each upstream that was looked up so far. `None` for a deleted upstream.
+    epochs: BTreeMap<UpstreamId, Option<Epoch>>,
+}
+
+impl Sweep {
+    fn new(context: &Context<'_>, confirmed: Timestamp) -> Result<Self, ApplyError> {
+        let links = context.all::<Link>()?;
+        let positions: BTreeSet<_> = links.iter().map(|link| (link.registry, link.position)).collect();
+        let has_lower = |link: &&Link| positions.contains(&(link.registry, link.position + 1));
+        let reserving = links.iter().filter(has_lower).map(|link| link.upstream).collect();
+        Ok(Self { confirmed, links, reserving, epochs: BTreeMap::new() })
+    }
+
+    /// Removes one row of `table` if it has expired or refers to something that no longer exists. Returns whether it
+    /// was removed.
+    fn remove_if_obsolete(
+        &mut self,
+        context: &mut Context<'_>,
+        table: Table,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<bool, ApplyError> {
+        let now = context.counters.now;
+        let is_older = |at: Timestamp, kept: Duration| now.since(at) > kept;
+        let parsed = |entry: Option<EntryRef>| entry.ok_or(InvalidKey(table));
+        let is_obsolete = match table {
+            Table::StatisticsByDay | Table::StatisticsByHalfHour => true,
+            Table::Tokens => {
+                let token = Token::decode(value)?;
+                let is_obsolete = token.expires_at.is_some_and(|at| self.confirmed.since(at) > EXPIRED_TOKEN_KEPT);
+                if is_obsolete {
+                    tokens::revoke(context, token.id)?;
+                }
+                is_obsolete
+            }
+            Table::SignOuts => key.last_chunk().is_some_and(|ends_at| u64::from_be_bytes(*ends_at) < self.confirmed.0),
+            Table::EntryCounts => !context.rows.contains(Table::Upstreams, key)?,
+            Table::Purges => {
+                let purge = Purge::decode(value)?;
+                let is_obsolete = is_older(purge.at, PURGE_KEPT);
+                if is_obsolete {
+                    self.apply_purge(context, &parsed(table::entry_of_key(key))?, purge)?;
+                }
+                is_obsolete
+            }
+            Table::Tags => {
+                let entry = parsed(table::entry_of_tag_key(key))?;
+                let is_obsolete = self.is_obsolete_tag(context, &entry, &TagEntry::decode(value)?)?;
+                if is_obsolete {
+                    removal::remove(context, &entry, &self.links)?;
+                }
+                is_obsolete
+            }
+            Table::MissingSignatures => {
+                let entry = parsed(table::entry_of_tag_key(key))?;
+                let subject = entry.reference.tag().and_then(Tag::subject).ok_or(InvalidKey(table))?;
+                !read::has_entry(context.rows, &EntryRef { reference: Reference::Digest(subject), ..entry })?
+            }
+            Table::Routes => {
+                let registry = key.first_chunk::<8>().ok_or(InvalidKey(table))?;
+                !context.rows.contains(Table::Registries, registry)?
+                    || !tags::leads_to_tag(context, &Route::decode(value)?)?
+            }
+            Table::Usage | Table::EntryUses => {
+                let at = match table {
+                    Table::Usage => Usage::decode(value)?.downloaded_at,
+                    _ => EntryUse::decode(value)?.at,
+                };
+                is_older(at, UNCACHED_USE_KEPT) && !is_cached_or_named(context, &parsed(table::entry_of_key(key))?)?
+            }
+            Table::DigestOrigins => {
+                // The key consists of the registry's address, a zero byte and the digest. The row is obsolete if
+                // `Table::Locations` has no key that starts with this digest, which means that no region stores the
+                // content.
+                let digest = key.splitn(2, |byte| *byte == 0).nth(1).ok_or(InvalidKey(table))?;
+                context.rows.scan(Table::Locations, digest, None, 1)?.is_empty()
+            }
+            Table::Pullers => pullers::expires(context, key, value, self.confirmed)?,
+            Table::Checks => checks::expires(context, value, self.confirmed)?,
+            Table::LostGateways => is_older(Timestamp(LostGateway::decode(value)?.at), limits::PULLERS_KEPT),
+            Table::Verdicts => {
+                let verdict = Verdict::decode(value)?;
+                let is_obsolete = matches!(verdict.kind, VerdictKind::Released | VerdictKind::Withdrawn)
+                    && self.confirmed.since(verdict.at) > limits::COOLDOWN_MAX
+                    && read::references(context.rows, &verdict.digest, 1)?.is_empty();
+                if is_obsolete {
+                    context.configuration_changed();
+                }
+                is_obsolete
+            }
+            Table::Stories => {
+                let has_expired = |story: &Story| self.confirmed.since(story.at).max(story.at.since(now)) > STORY_KEPT;
+                return Ok(stories::remove_if(context, key, value, has_expired)?);
+            }
+            _ => false,
+        };
+        if is_obsolete {
+            context.rows.delete(table, key)?;
+        }
+        Ok(is_obsolete)
+    }
+
+    /// Prepares the removal of a purge record, which says that a cache entry was deleted on request. The record has two
+    /// effects that must outlast it. First, downloads that began before the purge must be discarded, so
+    /// `last_swept_purge` is raised. Second, the upstream's earlier 404 responses for the tag are outdated, so they are
+    /// removed from the cache.
+    fn apply_purge(&self, context: &mut Context<'_>, entry: &EntryRef, purge: Purge) -> Result<(), ApplyError> {
+        context.counters.last_swept_purge = context.counters.last_swept_purge.max(purge.epoch);
+        let Some(tag) = entry.reference.tag() else { return Ok(()) };
+        for link in self.links.iter().filter(|link| link.upstream == entry.upstream) {
+            let key = TagKey { registry: link.registry, repository: entry.repository.clone(), tag: tag.clone() };
+            let key = table::route_key(&key);
+            if let Some(mut route) = load::<Route>(context.rows, Table::Routes, &key)? {
+                route.not_here.retain(|absence| absence.upstream != entry.upstream || purge.at < absence.asked_at);
+                store(context.rows, Table::Routes, &key, &route)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn is_obsolete_tag(&mut self, context: &Context<'_>, entry: &EntryRef, tag: &TagEntry) -> Result<bool, ApplyError> {
+        let Some(epoch) = self.epoch(context, entry.upstream)? else { return Ok(true) };
+        let is_invalidated = tag.upstream_epoch != epoch;
+        let kept = match (self.reserving.contains(&entry.upstream), is_invalidated) {
+            // The tag is still valid, and it prevents upstreams with a lower priority from serving another image under
+            // its name. Such a tag never expires. The quota of the upstream's group limits how many there are.
+            (true, false) => return Ok(false),
+            (true, true) => RESERVED_TAG_KEPT,
+            (false, _) => EMPTY_TAG_KEPT,
+        };
+        let manifest = table::content_key(entry.upstream, &entry.repository, &tag.digest);
+        if !is_invalidated && context.rows.contains(Table::ContentAccess, &manifest)? {
+            return Ok(false);
+        }
+        Ok(self.confirmed.since(last_used::at(context, entry, tag.checked_at)?) > kept)
+    }
+
+    fn epoch(&mut self, context: &Context<'_>, id: UpstreamId) -> Result<Option<Epoch>, ApplyError> {
+        if let Some(epoch) = self.epochs.get(&id) {
+            return Ok(*epoch);
+        }
+        let epoch = read::upstream(context.rows, id)?.map(|upstream| upstream.epoch);
+        self.epochs.insert(id, epoch);
+        Ok(epoch)
+    }
+}
+
+/// Whether a tag or digest is cached, or is referenced by a cached manifest. If so, the sweep keeps its usage counts.
+/// They are removed later, when the entry or that manifest leaves the cache.
+fn is_cached_or_named(context: &Context<'_>, entry: &EntryRef) -> Result<bool, RowsError> {
+    let is_cached = read::has_entry(context.rows, entry)?;
+    let Some(digest) = entry.reference.digest().filter(|_| !is_cached) else { return Ok(is_cached) };
+    context.rows.contains(Table::Descriptors, &table::content_key(entry.upstream, &entry.repository, digest))
+}
