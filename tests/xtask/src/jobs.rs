@@ -160,7 +160,7 @@ pub const JOBS: &[Job] = &[
     ]),
     job("long-properties", Long, "10,000 cases of the properties of parsers, and 1,000 of those of the state machine", &[
         "PROPTEST_CASES=10000 cargo test --workspace --locked --lib --bin roadstead --no-fail-fast",
-        "PROPTEST_CASES=1000 cargo test --workspace --locked --test it -- anonymous_pulls:: entries:: group_eviction:: objects:: replicas:: stories::",
+        "PROPTEST_CASES=1000 cargo test --workspace --locked --test state -- anonymous_pulls:: entries:: group_eviction:: objects:: replicas:: stories::",
     ]),
     job("long-benchmarks", Long, "the loss of a leader, and a garbage collection", &["cargo bench --workspace --locked --bench failover --bench collection"]),
     job("arm64", Long, "builds the program for arm64 Linux, and pulls an image through it under qemu", &[".ci/cross arm64"]),
